@@ -66,6 +66,16 @@ type Health struct {
 	Sagas []SagaHealth `json:"sagas,omitempty"`
 	// Breakers are the circuit breakers of this bus. Each open one is also in Reasons.
 	Breakers []BreakerHealth `json:"breakers,omitempty"`
+	// Subscriptions are those of this bus that Operator.PauseSubscription accepts.
+	Subscriptions []SubscriptionHealth `json:"subscriptions,omitempty"`
+}
+
+// SubscriptionHealth is the state of a subscription in this process.
+type SubscriptionHealth struct {
+	Group      string `json:"group"`
+	Subscriber string `json:"subscriber"`
+	// Paused is when an operator paused the subscription, or zero. A pause of its group does not set it.
+	Paused time.Time `json:"paused,omitzero"`
 }
 
 // BreakerHealth is the state of a subscription's circuit breaker in this process.

@@ -70,6 +70,10 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	switch a := r.action(); {
 	case a == operator.ActionPause:
 		result, err = op.Pause(ctx, group, operator.PauseOptions{Reason: r.Form.Get("reason")})
+	case a == operator.ActionPauseSubscription:
+		result, err = op.PauseSubscription(ctx, r.subscription(), operator.PauseOptions{Reason: r.Form.Get("reason")})
+	case a == operator.ActionResumeSubscription:
+		result, err = op.ResumeSubscription(ctx, r.subscription())
 	case a == operator.ActionEdit:
 		result, err = d.applyEdit(ctx, r, op)
 		next = r.link("message", "box", operator.Received.String(), "id", id)

@@ -33,6 +33,9 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.action() == operator.ActionRunSchedule {
 		return render(d, r, "runschedule", r.schedule())
 	}
+	if r.action() == operator.ActionPauseSubscription {
+		return d.confirmPause(ctx, r)
+	}
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}

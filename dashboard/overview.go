@@ -62,6 +62,7 @@ type serviceOverview struct {
 	Queues        []queueRow // the outbox, then the groups
 	BrokerBacklog int
 	Blockages     []operator.Blockage
+	Pauses        []operator.SubscriptionPause
 	StuckSagas    bool
 	Problems      []string // that instances have reported, except those in Health
 	Notes         []string // of Health and of all instances, each once, without the Settings
@@ -140,7 +141,8 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	p.Notes = slices.DeleteFunc(p.Notes, func(note string) bool { return slices.Contains(p.Settings, note) })
 	p.HasNotes = len(p.Notes) > 0
 	p.Instances, p.Blockages = stats.Instances, operator.Blockages(stats.Instances)
-	p.Attention = len(p.Instances) == 0 || p.StuckSagas || len(p.Blockages) > 0
+	p.Pauses = stats.SubscriptionPauses
+	p.Attention = len(p.Instances) == 0 || len(p.Pauses) > 0 || p.StuckSagas || len(p.Blockages) > 0
 	p.addProblems()
 	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
 	for _, g := range stats.Groups {

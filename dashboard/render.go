@@ -141,9 +141,9 @@ func (d *Dashboard) renderError(ctx context.Context, r *request, err error) {
 	case errors.As(err, &e):
 	case errors.Is(err, operator.ErrNotFound):
 		e = &statusError{http.StatusNotFound, fmt.Sprintf("no message has the id %.255q", r.Form.Get("id"))}
-	case errors.Is(err, operator.ErrUnknownGroup), errors.Is(err, sagastate.ErrNotFound), errors.Is(err, operator.ErrUnknownSchedule):
+	case errors.Is(err, operator.ErrUnknownGroup), errors.Is(err, sagastate.ErrNotFound), errors.Is(err, operator.ErrUnknownSchedule), errors.Is(err, operator.ErrUnknownSubscription):
 		e.Status = http.StatusNotFound
-	case errors.Is(err, operator.ErrScheduleEnded):
+	case errors.Is(err, operator.ErrScheduleEnded), errors.Is(err, operator.ErrNotPausable), errors.Is(err, operator.ErrOlderInstance):
 		e.Status = http.StatusConflict
 	case errors.Is(err, operator.ErrInvalid), errors.Is(err, operator.ErrNotConfirmed):
 		e.Status = http.StatusBadRequest

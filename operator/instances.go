@@ -34,6 +34,10 @@ type Instance struct {
 	Subscriptions []Subscription `json:"subscriptions,omitempty"`
 	// Paused lists the groups that the instance has paused, for Bus.Pause or Operator.Pause.
 	Paused []string `json:"paused,omitempty"`
+	// BySubscription means that the instance obeys Operator.PauseSubscription, which 0.8.0 and earlier do not.
+	BySubscription bool `json:"by_subscription,omitempty"`
+	// PausedSubscriptions lists the subscriptions that it has paused for that.
+	PausedSubscriptions []SubscriptionID `json:"paused_subscriptions,omitempty"`
 	// Problems are the broker errors, losses and stalls that the instance has met. An instance that
 	// neither sends nor receives does not notice a broker outage.
 	Problems []string `json:"problems,omitempty"`
@@ -98,6 +102,9 @@ type Subscription struct {
 	SagaDefinition string `json:"saga_definition,omitempty"`
 	// Sequential is set beside Ordered for subscribe.Sequential.
 	Sequential bool `json:"sequential,omitempty"`
+	// Relays means that the subscription passes its messages on: to every instance for subscribe.Broadcast
+	// and subscribe.Replies, or to shards.
+	Relays bool `json:"relays,omitempty"`
 }
 
 // Serves reports whether the instance has a subscription in a group.

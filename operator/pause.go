@@ -18,12 +18,12 @@ type Pause struct {
 	Reason string    `json:"reason,omitempty"`
 }
 
-// PauseOptions are the options of Operator.Pause.
+// PauseOptions are the options of Operator.Pause and Operator.PauseSubscription.
 type PauseOptions struct {
 	// Reason explains to other operators why the group is paused.
 	Reason string
 	// Force accepts a group that has no running instance and no recent message, such as
-	// one that is about to be deployed.
+	// one that is about to be deployed. For a subscription, it also accepts instances that will ignore the pause.
 	Force bool
 }
 
@@ -38,12 +38,20 @@ func (o *Operator) Pause(ctx context.Context, group string, opts PauseOptions) (
 	if err != nil || paused {
 		return Result{}, err
 	}
-	p := Pause{Group: group, Since: time.Now().UTC(), Actor: storage.CleanError(o.cfg.Actor), Reason: storage.CleanError(opts.Reason)}
-	target := fmt.Sprintf("group=%q", group)
-	if p.Reason != "" {
-		target += fmt.Sprintf(" reason=%q", p.Reason)
+	p := o.newPause(group, opts)
+	return o.changeGroup(ctx, ActionPause, p.withReason(fmt.Sprintf("group=%q", group)), func() error { return o.pauses.Put(ctx, group, p, 0) })
+}
+
+func (o *Operator) newPause(group string, opts PauseOptions) Pause {
+	return Pause{Group: group, Since: time.Now().UTC(), Actor: storage.CleanError(o.cfg.Actor), Reason: storage.CleanError(opts.Reason)}
+}
+
+// withReason completes the target of an audit entry.
+func (p Pause) withReason(target string) string {
+	if p.Reason == "" {
+		return target
 	}
-	return o.changeGroup(ctx, ActionPause, target, func() error { return o.pauses.Put(ctx, group, p, 0) })
+	return fmt.Sprintf("%s reason=%q", target, p.Reason)
 }
 
 // Resume ends a Pause, but not a Bus.Pause. Result.Done is 0 if the group was not paused.

@@ -21,6 +21,8 @@ type Stats struct {
 	// Groups are those with such messages, a running instance or a pause, sorted by name.
 	Groups    []GroupStats `json:"groups"`
 	Instances []Instance   `json:"instances"`
+	// SubscriptionPauses are the paused subscriptions. They count for neither Age nor Overdue of their groups.
+	SubscriptionPauses []SubscriptionPause `json:"subscription_pauses,omitempty"`
 }
 
 // Backlog counts the messages of the outbox or of a group by state.
@@ -76,12 +78,18 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 		return Stats{}, err
 	}
 	pauses, err := o.Pauses(ctx)
+	if err == nil {
+		s.SubscriptionPauses, err = o.SubscriptionPauses(ctx)
+	}
 	if err != nil && !errors.Is(err, ErrNoMetadata) {
 		return Stats{}, err
 	}
 	outbox, inbox := groupSet{"": {}}, groupSet{}
 	for _, p := range pauses {
 		inbox.get(p.Group).Pause = &p
+	}
+	for _, p := range s.SubscriptionPauses {
+		inbox.get(p.Group)
 	}
 	for _, in := range s.Instances {
 		served := map[string]bool{}

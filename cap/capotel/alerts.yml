@@ -63,6 +63,14 @@ groups:
           summary: "Group {{ $labels.messaging_consumer_group_name }} has been paused for an hour."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-are-not-handled
 
+      - alert: GocapSubscriptionPaused
+        expr: max by (job, messaging_consumer_group_name, gocap_subscriber) (gocap_subscription_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Subscription {{ $labels.gocap_subscriber }} has been paused for an hour."
+          runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-are-not-handled
+
       - alert: GocapHandlerErrors
         expr: |
           sum by (job, messaging_consumer_group_name) (rate(messaging_process_duration_seconds_count{error_type!=""}[5m]))

@@ -30,6 +30,7 @@ type gauges struct {
 	cfg      Config
 
 	health, stalls, notes, unroutable, paused, expiring, breakers, messages, sagas metric.Int64ObservableGauge
+	subscriptionPaused                                                             metric.Int64ObservableGauge
 	age, overdue                                                                   metric.Float64ObservableGauge
 
 	mu        sync.Mutex
@@ -70,6 +71,8 @@ func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Regist
 		sagas:      number("gocap.sagas.stuck", "Sagas that need attention or are overdue, up to 100 each."),
 		age:        seconds("gocap.backlog.age", "Age of the message that has been due longest, or else of the next to be retried."),
 		overdue:    seconds("gocap.backlog.overdue", "Time that the oldest due message has been due."),
+
+		subscriptionPaused: number("gocap.subscription.paused", "1 if an operator has paused the subscription, otherwise 0."),
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
@@ -93,6 +96,9 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
 	o.ObserveInt64(g.unroutable, int64(len(h.Untaken)), g.attributes())
 	for _, b := range h.Breakers {
 		o.ObserveInt64(g.breakers, oneIf(!b.Open.IsZero()), g.attributes(groupKey.String(b.Group), subscriberKey.String(b.Subscriber)))
+	}
+	for _, s := range h.Subscriptions {
+		o.ObserveInt64(g.subscriptionPaused, oneIf(!s.Paused.IsZero()), g.attributes(groupKey.String(s.Group), subscriberKey.String(s.Subscriber)))
 	}
 	backlogs := map[queue]gocap.Backlog{{box: operator.Published}: h.Unsent}
 	for _, group := range h.Groups {

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -120,7 +121,7 @@ func TestGaugesFollowAnOutage(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		must(t, s.Pause("billing"))
 		s.wantMetrics(t, map[string]float64{
-			`gocap_backlog_age_seconds "published"`: 0, `gocap_messages "billing" "scheduled"`: 0, `gocap_health "ok"`: 1, `gocap_group_paused`: 1,
+			`gocap_backlog_age_seconds "published"`: 0, `gocap_messages "billing" "scheduled"`: 0, `gocap_health "ok"`: 1, `gocap_group_paused`: 1, `gocap_subscription_paused`: 0,
 		})
 		must(t, s.gauges.Unregister())
 		if got := s.values(t, "gocap_health"); got != nil {
@@ -179,5 +180,22 @@ func TestAGaugeFollowsTheCircuitBreaker(t *testing.T) {
 			s.wantMetrics(t, map[string]float64{`gocap_breaker_open "billing" gocap_subscriber="mail"`: want})
 			up.Store(true)
 		}
+	})
+}
+
+func TestAPausedSubscriptionHasAGaugeAndIsNotOverdue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := start(t, options(subscribe.To("order", func(context.Context, int) error { return nil })), capotel.Config{})
+		op, err := s.Operator()
+		must(t, err)
+		_, err = op.PauseSubscription(t.Context(), operator.SubscriptionID{Group: "billing", Subscriber: "order"}, operator.PauseOptions{})
+		must(t, err)
+		synctest.Wait()
+		must(t, s.Publish(t.Context(), cap.NoTx, "order", 1))
+		time.Sleep(10 * time.Minute)
+		s.wantMetrics(t, map[string]float64{
+			`gocap_subscription_paused "order"`: 1, `gocap_backlog_overdue_seconds "billing"`: 0, `gocap_messages "billing" "scheduled"`: 1, `gocap_health "ok"`: 1,
+		})
 	})
 }

@@ -61,6 +61,9 @@ func TestUpgrade(t *testing.T) {
 				run(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
 				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
+				if r.format < 9 { // later releases obey the pause
+					run(database+"/subscription pause", 8, deploy, testSubscriptionPause)
+				}
 				run(database+"/timers and schedules", 3, deploy, testTimersAndSchedules)
 				bothWays(database+"/held, erased and attempts", 3, deploy, testHeldErasedAndAttempts)
 				bothWays(database+"/give up in flight", 3, deploy, testGiveUpInFlight)

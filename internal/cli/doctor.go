@@ -295,7 +295,7 @@ func (d doctor) checkStats(stats operator.Stats) []finding {
 		}
 		findings = append(findings, d.checkBacklog("group "+g.Name, "--group "+name, g.Backlog, remedy)...)
 	}
-	return findings
+	return append(findings, checkSubscriptionPauses(stats)...)
 }
 
 func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuckRemedy string) (findings []finding) {

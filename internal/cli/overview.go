@@ -31,6 +31,7 @@ func (a *app) statsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer a.noteSubscriptionPauses(all)
 			t, paused := statsTable(all)
 			if paused {
 				defer a.notef("While a group is paused, %s.", pausedBacklog)
@@ -116,7 +117,8 @@ func (a *app) instancesCommand() *cobra.Command {
 					t.add(name, in.Version, formatTime(in.StartedAt), "", "", "")
 				}
 				for _, sub := range in.Subscriptions {
-					t.add(name, in.Version, formatTime(in.StartedAt), sub.Group, sub.Topic, strconv.FormatBool(slices.Contains(in.Paused, sub.Group)))
+					paused := slices.Contains(in.Paused, sub.Group) || slices.Contains(in.PausedSubscriptions, sub.ID())
+					t.add(name, in.Version, formatTime(in.StartedAt), sub.Group, sub.Topic, strconv.FormatBool(paused))
 				}
 			}
 			if err := a.print(nonNil(instances), t); err != nil || a.json {

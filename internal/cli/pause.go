@@ -13,15 +13,20 @@ import (
 func (a *app) pauseCommand() *cobra.Command {
 	var opts operator.PauseOptions
 	cmd := &cobra.Command{
-		Use: "pause GROUP", Short: "Stop a group on all instances until it is resumed", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
-		Example: "  gocap pause billing --reason 'payment provider is down'",
+		Use: "pause GROUP", Short: "Stop a group, or one of its subscriptions, on all instances until it is resumed", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
+		Example: "  gocap pause billing --reason 'payment provider is down'\n  gocap pause shop --subscriber send-mail",
 	}
 	cmd.Flags().StringVar(&opts.Reason, "reason", "", "tell other operators why")
-	cmd.Flags().BoolVar(&opts.Force, "force", false, "accept a group that has no instance and no messages yet")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "accept a group that has no instance and no messages yet, or a subscription that no instance or an older one has")
+	var subscriber onceFlag
+	cmd.Flags().Var(&subscriber, "subscriber", "pause only the subscription with this name")
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, args []string) error {
 		instances, err := db.Instances(ctx)
 		if err != nil {
 			return err
+		}
+		if subscriber != "" {
+			return a.pauseSubscription(ctx, db, instances, operator.SubscriptionID{Group: args[0], Subscriber: string(subscriber)}, opts)
 		}
 		result, err := db.Pause(ctx, args[0], opts)
 		if errors.Is(err, operator.ErrUnknownGroup) {
@@ -47,9 +52,13 @@ func (a *app) pauseCommand() *cobra.Command {
 const unreportedInstances = "some instances ignore pauses, because they run an older release or cannot use the metadata table"
 
 func (a *app) resumeCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "resume GROUP", Short: "Resume a paused group", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
+	var subscriber onceFlag
+	cmd := &cobra.Command{
+		Use: "resume GROUP", Short: "Resume a paused group or subscription", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
 		RunE: a.withDatabase(func(ctx context.Context, db database, args []string) error {
+			if subscriber != "" {
+				return a.resumeSubscription(ctx, db, operator.SubscriptionID{Group: args[0], Subscriber: string(subscriber)})
+			}
 			result, err := db.Resume(ctx, args[0])
 			if err != nil && !errors.Is(err, operator.ErrUnknownGroup) {
 				return err
@@ -60,6 +69,8 @@ func (a *app) resumeCommand() *cobra.Command {
 			return a.printChangeOf(result, "Resumed group %s.", args[0])
 		}),
 	}
+	cmd.Flags().Var(&subscriber, "subscriber", "resume the subscription with this name, and not the group")
+	return cmd
 }
 
 func (a *app) printChangeOf(result operator.Result, format, name string) error {

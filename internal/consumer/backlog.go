@@ -78,10 +78,10 @@ func (rt *route) replaceFinished(since, n int64) bool {
 	return upTo <= rt.finished.Load() && rt.replaced.CompareAndSwap(used, upTo)
 }
 
-// limitsBacklog reports whether Sharing.MaxBacklog applies. The backlog behind a limit or an open breaker
+// limitsBacklog reports whether Sharing.MaxBacklog applies. The backlog behind a pause, a limit or an open breaker
 // is intended, and must not stop the other subscriptions. During a bulk retry, only the new rows count.
 func (rt *route) limitsBacklog() bool {
-	return !rt.hasOwnPool() && !rt.breaker.IsOpen() && (!rt.arrivals.repairing() || rt.arrivals.count() >= rt.group.c.maxArrivals()-maxRows)
+	return !rt.paused.Load() && !rt.hasOwnPool() && !rt.breaker.IsOpen() && (!rt.arrivals.repairing() || rt.arrivals.count() >= rt.group.c.maxArrivals()-maxRows)
 }
 
 // backlogFull enforces Sharing.MaxBacklog. It shows as a stall if no row is finished meanwhile.
@@ -133,7 +133,7 @@ func (rt *route) keyedRowLeaves() {
 // group, which shows as a stall.
 func (rt *route) orderedBacklogFull(ctx context.Context) bool {
 	g, limit := rt.group, rt.group.c.sharing.MaxOrderedBacklog
-	if limit < 0 || rt.orderedBacklog.allowance.Load() > 0 {
+	if limit < 0 || rt.paused.Load() || rt.orderedBacklog.allowance.Load() > 0 {
 		return false
 	}
 	stage := g.c.cfg.Renewer.Progress().Stage("receiving for subscription " + rt.Name + " of group " + g.name)

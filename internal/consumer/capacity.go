@@ -120,7 +120,7 @@ func (c *Consumer) pollLimits(p admission.Poller) iter.Seq2[*route, int] {
 				continue
 			}
 			for _, rt := range g.routes {
-				if !yield(rt, rt.snapshot(shares).Poll(p)) {
+				if !rt.paused.Load() && !yield(rt, rt.snapshot(shares).Poll(p)) {
 					return
 				}
 			}

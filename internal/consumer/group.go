@@ -73,6 +73,7 @@ type route struct {
 	limiters []*limit.Limiter
 	load     load
 	breaker  *circuit.Breaker // may be nil
+	paused   atomic.Bool      // by an operator, independently of its group
 	failures failures
 	turns    turns
 	arrivals arrivals

@@ -237,7 +237,7 @@ func (g *group) admitFresh(s storedPart) {
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
 		case rec.Subscriber == "":
-		case !g.c.shares(s.lease) && (g.c.routeOf(rec).hasOwnPool() || g.c.routeOf(rec).breaker.IsOpen()):
+		case g.c.routeOf(rec).paused.Load(), !g.c.shares(s.lease) && (g.c.routeOf(rec).hasOwnPool() || g.c.routeOf(rec).breaker.IsOpen()):
 			polled = true // in memory, it would fill the group's window
 		default:
 			mine[rec.ID] = true

@@ -34,6 +34,6 @@ func (rt *route) addLimiters(of string) {
 func (c *Consumer) AtLimit(ctx context.Context, group string) bool {
 	g := c.group(group)
 	return g != nil && slices.ContainsFunc(g.routes, func(rt *route) bool {
-		return slices.ContainsFunc(rt.limiters, func(l *limit.Limiter) bool { return l.Reached(ctx) })
+		return !rt.paused.Load() && slices.ContainsFunc(rt.limiters, func(l *limit.Limiter) bool { return l.Reached(ctx) })
 	})
 }

@@ -45,7 +45,9 @@ func (c *Consumer) pollKeys(recs []*storage.Record) {
 		}
 	}
 	for queue, list := range keys {
-		c.keys.Ask(queue.group, queue.subscriber, list...)
+		if !c.queues[queue].paused.Load() { // the end of the pause polls all keys
+			c.keys.Ask(queue.group, queue.subscriber, list...)
+		}
 	}
 }
 

@@ -60,8 +60,6 @@ func (rt *route) batching() engine.Batching { return rt.runner.CurrentBatching()
 
 // These methods, and those in breaker.go and backlog.go, implement attempt.Subscription.
 
-func (rt *route) Paused() bool                            { return rt.group.isPaused() }
-func (rt *route) BeginRun(r *engine.Row) *Run             { return rt.group.beginRun(r) }
 func (rt *route) ContinueRun(r *engine.Row) *Run          { return rt.group.continueRun(r) }
 func (rt *route) EndRun(run *Run)                         { rt.group.endRun(run) }
 func (rt *route) Workers() int                            { return rt.workers() }

@@ -70,13 +70,13 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 		}
 	}
 	for rt, recs := range byRoute {
-		if rt.received.Add(int64(len(recs))); g.isPaused() { // see receivesWhilePaused; Resume polls for them
+		if rt.received.Add(int64(len(recs))); rt.Paused() { // the end of the pause polls for them
 			for _, rec := range recs {
 				rec.Shared = true
 			}
 			continue
 		}
-		if !g.waitWhile(ctx, func() bool { return rt.snapshot(true).ReceiverWaits() }) {
+		if !g.waitWhile(ctx, func() bool { return !rt.paused.Load() && rt.snapshot(true).ReceiverWaits() }) {
 			return false
 		}
 		if rt.markShared(recs); !rt.waitBacklog(ctx, recs) {

@@ -140,7 +140,7 @@ func (p *turnPoller) wait(take context.Context) {
 
 // poll reports whether the next one should follow without waiting for a change.
 func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, err error) {
-	if p.rt.group.isPaused() {
+	if p.rt.Paused() {
 		return false, nil
 	}
 	var sources []func(context.Context, *engine.Lease) (bool, error)

@@ -263,6 +263,18 @@ func (q *Queue[K]) Empty() []*Row {
 	return rs
 }
 
+// EmptyLine is Empty for one line.
+func (q *Queue[K]) EmptyLine(key K) []*Row {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	if l == nil || l.slot == nil {
+		return nil
+	}
+	defer q.tidy(l)
+	return l.empty()
+}
+
 // Load describes a line.
 type Load struct {
 	Rows     int           // waiting rows, and as many as the running workers can hold

@@ -19,6 +19,9 @@ const (
 	Audit     = "audit"
 	Attempts  = "attempts"
 	Stops     = "stop"
+
+	// SubscriptionPauses has a kind of its own, because older releases would pause the whole group of an entry in Pauses.
+	SubscriptionPauses = "subscription-pause"
 )
 
 // AuditRetention is how long an entry of the audit log is kept by default.

@@ -174,6 +174,7 @@ func (e *Engines) health(h *gocap.Health) {
 		h.Notes = append(h.Notes, fmt.Sprintf("group %s does not receive yet: %s", w.Group, w.Reason))
 	}
 	e.addFailures(h)
+	e.reporter.addSubscriptions(h)
 	h.Sending = engineHealth(e.Sending, e.Dispatcher.Hand())
 	h.Handling = engineHealth(e.Handling, e.Consumer.Hand())
 	h.BrokerAway, h.BrokerError = wall(e.Dispatcher.BrokerAway()), errText(e.Dispatcher.BrokerError())

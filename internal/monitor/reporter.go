@@ -57,6 +57,9 @@ type Reporter struct {
 	stoppedAt    time.Time // when Run was told to end
 	applied      atomic.Pointer[[]operator.Pause]
 
+	pausable           []operator.SubscriptionID
+	subscriptionPauses atomic.Pointer[[]operator.SubscriptionPause]
+
 	// These belong to resumeBlockages.
 	resumeAfter    time.Time
 	noneUnroutable bool
@@ -85,12 +88,13 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 	self := operator.Instance{
 		ID: storage.ID(ids.New()).String(), Host: host, Program: filepath.Base(program), PID: os.Getpid(), StartedAt: time.Now().UTC(),
 		Version: o.Version, AlsoVersions: o.AlsoVersions, Transport: o.Transport.Traits().Name, TenantHeader: o.TenantHeader,
-		DefaultGroup: o.DefaultGroupName, TopicPrefix: o.TopicNamePrefix,
+		DefaultGroup: o.DefaultGroupName, TopicPrefix: o.TopicNamePrefix, BySubscription: true,
 	}
 	for _, s := range o.Schedules {
 		self.Schedules = append(self.Schedules, consumer.WithPrefix(o.TopicNamePrefix, s.Name))
 	}
 	topology := metadata.NewTopology(o.Storage)
+	var pausable []operator.SubscriptionID
 	for _, rt := range e.Consumer.Routes() {
 		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Concurrency: rt.Concurrency, Ordered: rt.Ordered, Sequential: rt.Sequential, BrokerRetry: rt.Retry != nil}
 		if s.Concurrency == 0 {
@@ -100,6 +104,10 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 			if x, ok := x.(extension.Describer); ok {
 				s.SagaDefinition = x.SagaDefinition()
 			}
+		}
+		s.Relays = rt.Announce != nil
+		if s.Pausable() {
+			pausable = append(pausable, s.ID())
 		}
 		for _, s.Topic = range rt.Topics() {
 			topology.Subscribe(metadata.KnownGroup{Name: rt.Group, Version: o.Version, Instance: self.ID, BrokerRetry: rt.Retry != nil}, s.Topic)
@@ -112,7 +120,7 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 	}
 	e.backlogs = backlogs{started: time.Now(), seen: map[string]oldestDue{}}
 	e.reporter = &Reporter{
-		attempts: attempts, queues: newQueueMeter(o.Transport, e.Consumer, m.Log), topics: &m.topics, topology: topology,
+		attempts: attempts, queues: newQueueMeter(o.Transport, e.Consumer, m.Log), topics: &m.topics, topology: topology, pausable: pausable,
 		monitor: m, e: e, store: o.Storage, stallAfter: o.StallTimeout, log: m.Log, self: self, wake: make(chan struct{}, 1),
 		pauses:    metadata.Open[operator.Pause](o.Storage, metadata.Pauses),
 		instances: metadata.Open[operator.Instance](o.Storage, metadata.Instances),
@@ -227,7 +235,7 @@ func (r *Reporter) applyPauses(ctx context.Context) error {
 			r.e.Resumed()
 		}
 	}
-	return nil
+	return r.applySubscriptionPauses(ctx)
 }
 
 // notes describes the pauses and parked messages for Health, so that none goes unnoticed.
@@ -257,7 +265,9 @@ func (r *Reporter) describe(ctx context.Context) error {
 		}
 	}
 	self.Running, self.RunningCount, self.Queues, self.Publishes = r.seen.running, r.seen.runningCount, r.seen.queues, r.seen.publishes
-	if slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.Problems, r.self.Problems) && r.seen.equal(r.stored) &&
+	self.PausedSubscriptions = r.pausedSubscriptions()
+	samePauses := slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.PausedSubscriptions, r.self.PausedSubscriptions)
+	if samePauses && slices.Equal(self.Problems, r.self.Problems) && r.seen.equal(r.stored) &&
 		slices.Equal(self.Blockages, r.self.Blockages) && slices.Equal(self.Notes, r.self.Notes) && time.Since(r.self.ReportedAt) < describeInterval {
 		return nil
 	}

@@ -1,5 +1,5 @@
 // Package overdue corrects how late a group is for the handlers that run within their own timeout. The
-// row of such a handler stays due until it ends, although nothing is wrong.
+// row of such a handler stays due until it ends, although nothing is wrong. It also leaves out paused subscriptions.
 package overdue
 
 import (
@@ -32,6 +32,7 @@ type attempt struct {
 // other messages of its subscription, which may be in its batch or behind it. After an error, a
 // backlog stays as it is.
 func Correct(ctx context.Context, store storage.Storage, version string, backlogs []storage.Waiting) (busy []string) {
+	paused := leaveOutPaused(ctx, store, version, backlogs)
 	op, ok := storage.As[storage.Operator](store)
 	if !ok || !slices.ContainsFunc(backlogs, func(w storage.Waiting) bool { return w.Overdue >= metadata.SyncInterval }) {
 		return nil
@@ -47,13 +48,13 @@ func Correct(ctx context.Context, store storage.Storage, version string, backlog
 	}
 	for i, w := range backlogs {
 		if running := byGroup[w.Group]; len(running) > 0 {
-			backlogs[i].Overdue, busy = min(w.Overdue, lateness(ctx, op, version, w, running)), append(busy, w.Group)
+			backlogs[i].Overdue, busy = min(w.Overdue, lateness(ctx, op, version, w, running, paused)), append(busy, w.Group)
 		}
 	}
 	return busy
 }
 
-func lateness(ctx context.Context, op storage.Operator, version string, w storage.Waiting, running []attempt) (late time.Duration) {
+func lateness(ctx context.Context, op storage.Operator, version string, w storage.Waiting, running []attempt, paused []subscription) (late time.Duration) {
 	var longest time.Duration
 	excused, rows, keys := map[string]time.Duration{}, map[string]bool{}, map[[2]string]bool{}
 	for _, a := range running {
@@ -68,6 +69,9 @@ func lateness(ctx context.Context, op storage.Operator, version string, w storag
 			return w.Overdue
 		}
 		for _, r := range l.Rows {
+			if slices.Contains(paused, subscription{r.Group, r.Subscriber}) {
+				continue
+			}
 			key := [2]string{r.Subscriber, r.Key}
 			if r.Final || keys[key] { // only the head of a key can be late
 				continue

@@ -22,6 +22,7 @@ const (
 	wrongEffects    violationKind = "not one effect"
 	repeatedEffect  violationKind = "repeated effect"
 	inversion       violationKind = "order"
+	ranInPause      violationKind = "ran during a pause"
 	ranWithdrawn    violationKind = "ran after withdrawal"
 	ranTerminal     violationKind = "ran after its end"
 	miscounted      violationKind = "miscounted attempt"

@@ -158,6 +158,7 @@ func drawScenario(seed uint64) *scenario {
 	sc.derivedIDs = d.percent(50)
 	sc.drawSharedOrders(d)
 	sc.drawLatestOnly(d)
+	sc.drawSubscriptionPause(d)
 	return sc
 }
 

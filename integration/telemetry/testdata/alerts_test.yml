@@ -112,6 +112,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'gocap_subscription_paused{job="shop",instance="a",messaging_consumer_group_name="shop",gocap_subscriber="mail"}', values: 1x69 0x5}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: GocapSubscriptionPaused, exp_alerts: []}
+      - eval_time: 60m
+        alertname: GocapSubscriptionPaused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, messaging_consumer_group_name: shop, gocap_subscriber: mail}
+            exp_annotations:
+              summary: Subscription mail has been paused for an hour.
+              runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-are-not-handled
+      - {eval_time: 70m, alertname: GocapSubscriptionPaused, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - {series: 'messaging_process_duration_seconds_count{job="shop",instance="a",messaging_consumer_group_name="billing"}', values: 0+100x60}
       - {series: 'messaging_process_duration_seconds_count{job="shop",instance="a",messaging_consumer_group_name="mail"}', values: 0+100x60}
       - {series: 'messaging_process_duration_seconds_count{job="shop",instance="a",messaging_consumer_group_name="billing",error_type="_OTHER"}', values: 0+20x20 400x40}

@@ -1,0 +1,167 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/storage"
+)
+
+// The actions on subscriptions.
+const (
+	ActionPauseSubscription  Action = "pause-subscription"
+	ActionResumeSubscription Action = "resume-subscription"
+)
+
+// Errors of PauseSubscription.
+var (
+	// ErrUnknownSubscription means that no running instance has the subscription.
+	ErrUnknownSubscription = errors.New("no running instance has this subscription")
+	// ErrNotPausable means that only the subscription's whole group can be paused.
+	ErrNotPausable = errors.New("a subscription with BrokerRetry, Broadcast or Replies, a saga's coordinator and a forwarder to shards cannot be paused alone; pause the group")
+	// ErrOlderInstance means that an instance would ignore the pause.
+	ErrOlderInstance = errors.New("an instance runs an older release or cannot use the metadata table, so it would ignore the pause and handle the whole backlog; upgrade or stop it first")
+)
+
+// SubscriptionID names a subscription. Handlers that share an order are one subscription.
+type SubscriptionID struct {
+	Group      string `json:"group"`      // including Options.GroupNamePrefix
+	Subscriber string `json:"subscriber"` // Subscription.Name
+}
+
+func (id SubscriptionID) compare(other SubscriptionID) int {
+	return cmp.Or(cmp.Compare(id.Group, other.Group), cmp.Compare(id.Subscriber, other.Subscriber))
+}
+
+// target is the text for the audit log.
+func (id SubscriptionID) target() string {
+	return fmt.Sprintf("group=%q subscriber=%q", id.Group, id.Subscriber)
+}
+
+// entryName is part of the stored format. The two names together can be too long for an entry.
+func (id SubscriptionID) entryName() string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(id.Group+"\x00"+id.Subscriber)))
+}
+
+// ID returns the subscription to which the handler belongs.
+func (s Subscription) ID() SubscriptionID { return SubscriptionID{s.Group, s.Name} }
+
+// Pausable reports whether PauseSubscription accepts the subscription.
+func (s Subscription) Pausable() bool { return !s.BrokerRetry && !s.Relays && s.SagaDefinition == "" }
+
+// Has reports whether the instance has a subscription.
+func (in Instance) Has(id SubscriptionID) bool {
+	return slices.ContainsFunc(in.Subscriptions, func(s Subscription) bool { return s.ID() == id })
+}
+
+// HasOlderInstance reports whether one of the instances may handle a subscription without Instance.BySubscription.
+func HasOlderInstance(instances []Instance, id SubscriptionID) bool {
+	return slices.ContainsFunc(instances, func(in Instance) bool { return in.Unreported || in.Has(id) && !in.BySubscription })
+}
+
+// TopicsOf returns the topics of a subscription's handlers, sorted. There are several if they share an order.
+func TopicsOf(instances []Instance, id SubscriptionID) (topics []string) {
+	for _, in := range instances {
+		for _, s := range in.Subscriptions {
+			if s.ID() == id {
+				topics = append(topics, s.Topic)
+			}
+		}
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+// SubscriptionPause is a subscription that is paused on all instances.
+type SubscriptionPause struct {
+	Pause
+
+	Subscriber string `json:"subscriber"`
+}
+
+// ID returns the paused subscription.
+func (p SubscriptionPause) ID() SubscriptionID { return SubscriptionID{p.Group, p.Subscriber} }
+
+// PauseSubscription is Pause for one subscription. Its group keeps receiving, and its messages wait in
+// the inbox without using attempts. Instance.PausedSubscriptions shows which instances have noticed.
+//
+// It can fail with ErrNotPausable, ErrNoMetadata or ErrUnsupported, and without opts.Force with
+// ErrUnknownSubscription or ErrOlderInstance.
+func (o *Operator) PauseSubscription(ctx context.Context, id SubscriptionID, opts PauseOptions) (Result, error) {
+	paused, err := o.isSubscriptionPaused(ctx, id)
+	if err != nil || paused {
+		return Result{}, err
+	}
+	if err := o.checkPausable(ctx, id, opts.Force); err != nil {
+		return Result{}, fmt.Errorf("operator: pause subscription %q of group %q: %w", id.Subscriber, id.Group, err)
+	}
+	p := SubscriptionPause{o.newPause(id.Group, opts), id.Subscriber}
+	return o.changeGroup(ctx, ActionPauseSubscription, p.withReason(id.target()), func() error { return o.subscriptionPauses().Put(ctx, id.entryName(), p, 0) })
+}
+
+// ResumeSubscription ends a PauseSubscription, but not a pause of the group. Result.Done is 0 if the subscription was not paused.
+func (o *Operator) ResumeSubscription(ctx context.Context, id SubscriptionID) (Result, error) {
+	paused, err := o.isSubscriptionPaused(ctx, id)
+	if err != nil || !paused {
+		return Result{}, err
+	}
+	return o.changeGroup(ctx, ActionResumeSubscription, id.target(), func() error { return o.subscriptionPauses().Delete(ctx, id.entryName()) })
+}
+
+// SubscriptionPauses returns the paused subscriptions, sorted by group and name. It can fail with ErrNoMetadata.
+func (o *Operator) SubscriptionPauses(ctx context.Context) ([]SubscriptionPause, error) {
+	list, err := o.subscriptionPauses().All(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("operator: paused subscriptions: %w", err)
+	}
+	slices.SortFunc(list, func(a, b SubscriptionPause) int { return a.ID().compare(b.ID()) })
+	return list, nil
+}
+
+func (o *Operator) subscriptionPauses() metadata.Table[SubscriptionPause] {
+	return metadata.Open[SubscriptionPause](o.storage, metadata.SubscriptionPauses)
+}
+
+func (o *Operator) isSubscriptionPaused(ctx context.Context, id SubscriptionID) (bool, error) {
+	f := Filter{Box: Received, Group: id.Group, Subscriber: id.Subscriber}
+	if id.Group == "" || id.Subscriber == "" || f.Validate() != nil {
+		return false, fmt.Errorf("operator: subscription %.60q of group %.60q: %w: both names must be text that is not empty", id.Subscriber, id.Group, ErrInvalid)
+	}
+	pauses, err := o.SubscriptionPauses(ctx)
+	return slices.ContainsFunc(pauses, func(p SubscriptionPause) bool { return p.ID() == id }), err
+}
+
+func (o *Operator) checkPausable(ctx context.Context, id SubscriptionID, force bool) error {
+	if _, ok := storage.As[storage.SubscriptionInspector](o.storage); !ok {
+		return fmt.Errorf("%w for telling a paused backlog from a stalled one (storage.SubscriptionInspector)", ErrUnsupported)
+	}
+	instances, err := o.Instances(ctx)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, in := range instances {
+		for _, s := range in.Subscriptions {
+			if s.ID() == id && !s.Pausable() {
+				return ErrNotPausable
+			}
+			if s.Group == id.Group && !slices.Contains(names, s.Name) {
+				names = append(names, s.Name)
+			}
+		}
+	}
+	switch {
+	case force:
+		return nil
+	case HasOlderInstance(instances, id):
+		return ErrOlderInstance
+	case !slices.Contains(names, id.Subscriber):
+		return fmt.Errorf("%w; the group has %q", ErrUnknownSubscription, names)
+	}
+	return nil
+}
