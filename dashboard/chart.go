@@ -1,7 +1,9 @@
 package dashboard
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -53,4 +55,35 @@ func addSamples(sum, more []operator.Sample) []operator.Sample {
 		}
 	}
 	return sum
+}
+
+// SuccessChart is the path of a small chart of the last hour.
+func (r *subscriptionRow) SuccessChart() string {
+	return minuteBars(r.Minutes, func(a operator.Activity) int64 { return a.Succeeded })
+}
+
+// FailureChart is SuccessChart for failed attempts.
+func (r *subscriptionRow) FailureChart() string {
+	return minuteBars(r.Minutes, func(a operator.Activity) int64 { return a.FailedAttempts })
+}
+
+// DurationChart is SuccessChart for the mean duration.
+func (r *subscriptionRow) DurationChart() string {
+	return minuteBars(r.Minutes, func(a operator.Activity) int64 { return int64(a.MeanDuration) })
+}
+
+// minuteBars returns an SVG path with a bar one unit wide for each minute. The highest has 20 units.
+func minuteBars(minutes []operator.Activity, value func(operator.Activity) int64) string {
+	const height = 20
+	var peak int64
+	for _, a := range minutes {
+		peak = max(peak, value(a))
+	}
+	var path strings.Builder
+	for x, a := range minutes {
+		if v := value(a); v > 0 {
+			fmt.Fprintf(&path, "M%d %dv-%dh1V%[2]dz", x, height, max(1, v*height/peak))
+		}
+	}
+	return path.String()
 }

@@ -8,6 +8,8 @@ import (
 )
 
 type subscriptionsPage struct {
+	counting
+
 	Groups     []*groupCard
 	Unreported bool
 }
@@ -20,11 +22,10 @@ type groupCard struct {
 }
 
 type subscriptionRow struct {
-	operator.SubscriptionID
+	operator.SubscriptionStats
 
 	Declared operator.Subscription // by the newest instance that has it
 	Topics   []string
-	Pause    *operator.Pause
 	// These count the instances that have the subscription, and those that have paused it.
 	Instances, Paused int
 	OlderInstance     bool
@@ -32,49 +33,41 @@ type subscriptionRow struct {
 
 func (d *Dashboard) subscriptions(ctx context.Context, r *request) error {
 	op, _ := r.service.scanner(ctx, r)
+	census, counted := d.census(ctx, r, r.service)
+	op = op.WithCensus(census)
 	stats, err := op.Stats(ctx)
 	if err != nil {
 		return err
 	}
-	p := subscriptionsPage{Unreported: slices.ContainsFunc(stats.Instances, func(in operator.Instance) bool { return in.Unreported })}
+	figures, err := op.SubscriptionStats(ctx, stats)
+	if err != nil {
+		return err
+	}
+	p := subscriptionsPage{counting: counted, Unreported: slices.ContainsFunc(stats.Instances, func(in operator.Instance) bool { return in.Unreported })}
 	for _, g := range stats.Groups {
-		p.Groups = append(p.Groups, newGroupCard(g, stats))
+		p.Groups = append(p.Groups, newGroupCard(g, figures, stats.Instances))
 	}
 	return render(d, r, "subscriptions", p)
 }
 
-func newGroupCard(g operator.GroupStats, stats operator.Stats) *groupCard {
+func newGroupCard(g operator.GroupStats, figures []operator.SubscriptionStats, instances []operator.Instance) *groupCard {
 	card := &groupCard{GroupStats: g}
-	for _, in := range stats.Instances {
+	for _, in := range instances {
 		if slices.Contains(in.Paused, g.Name) {
 			card.Paused++
 		}
-		for _, s := range in.Subscriptions {
-			if s.Group == g.Name {
-				card.row(s.ID(), stats.Instances)
-			}
-		}
 	}
-	for _, p := range stats.SubscriptionPauses {
-		if p.Group == g.Name {
-			card.row(p.ID(), stats.Instances).Pause = &p.Pause
+	for _, s := range figures {
+		if s.Group == g.Name {
+			card.Rows = append(card.Rows, newSubscriptionRow(s, instances))
 		}
 	}
 	return card
 }
 
-// row returns the row of a subscription, and adds it if it is new.
-func (c *groupCard) row(id operator.SubscriptionID, instances []operator.Instance) *subscriptionRow {
-	if i := slices.IndexFunc(c.Rows, func(row *subscriptionRow) bool { return row.SubscriptionID == id }); i >= 0 {
-		return c.Rows[i]
-	}
-	c.Rows = append(c.Rows, newSubscriptionRow(id, instances))
-	return c.Rows[len(c.Rows)-1]
-}
-
-func newSubscriptionRow(id operator.SubscriptionID, instances []operator.Instance) *subscriptionRow {
-	row := &subscriptionRow{Topics: operator.TopicsOf(instances, id), OlderInstance: operator.HasOlderInstance(instances, id)}
-	row.SubscriptionID = id
+func newSubscriptionRow(figures operator.SubscriptionStats, instances []operator.Instance) *subscriptionRow {
+	id := figures.SubscriptionID
+	row := &subscriptionRow{SubscriptionStats: figures, Topics: operator.TopicsOf(instances, id), OlderInstance: operator.HasOlderInstance(instances, id)}
 	for _, in := range instances {
 		if i := slices.IndexFunc(in.Subscriptions, func(s operator.Subscription) bool { return s.ID() == id }); i >= 0 {
 			row.Declared = in.Subscriptions[i]
@@ -97,7 +90,7 @@ func (d *Dashboard) confirmPause(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	row := newSubscriptionRow(r.subscription(), instances)
+	row := newSubscriptionRow(operator.SubscriptionStats{SubscriptionID: r.subscription()}, instances)
 	switch {
 	case row.Instances == 0:
 		return operator.ErrUnknownSubscription

@@ -17,6 +17,7 @@ func TestASubscriptionIsPausedAndResumed(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		s.wantRuns(1, 0)
 		s.get("", "Needs attention", "Subscription order.placed of group mail was paused by ops")
+		s.get("subscriptions", `"Backlog"><strong>1<`, `"Backlog"><strong>0<`, `<path d="M50 20v-20h1V20z"/>`)
 		s.wantAbsent("", "have been due")
 		s.open(http.MethodPost, s.find(page, "apply?action=resume-subscription"))
 		s.wantRuns(1, 1)

@@ -34,9 +34,10 @@ type Instance struct {
 	Subscriptions []Subscription `json:"subscriptions,omitempty"`
 	// Paused lists the groups that the instance has paused, for Bus.Pause or Operator.Pause.
 	Paused []string `json:"paused,omitempty"`
-	// BySubscription means that the instance obeys Operator.PauseSubscription, which 0.8.0 and earlier do not.
+	// BySubscription means that the instance obeys Operator.PauseSubscription and records the activity in
+	// SubscriptionStats. Instances of 0.8.0 and earlier do neither.
 	BySubscription bool `json:"by_subscription,omitempty"`
-	// PausedSubscriptions lists the subscriptions that it has paused for that.
+	// PausedSubscriptions lists the subscriptions that it has paused.
 	PausedSubscriptions []SubscriptionID `json:"paused_subscriptions,omitempty"`
 	// Problems are the broker errors, losses and stalls that the instance has met. An instance that
 	// neither sends nor receives does not notice a broker outage.

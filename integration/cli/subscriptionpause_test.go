@@ -37,6 +37,7 @@ func TestOneSubscriptionIsPausedAndResumed(t *testing.T) {
 			if g := decode[operator.Stats](s.run(0, "stats --json")).Groups[0]; g.Scheduled.Count != 1 || g.Overdue != 0 {
 				t.Errorf("the group is %+v", g)
 			}
+			s.run(0, "stats --subscriptions").has("TIME TO DRAIN", "g charge 0 0", "g mail 1 0")
 			s.try("doctor").has("gocap resume g --subscriber mail", "by alice (bounces)")
 			s.run(cli.ExitNotFound, "resume g")
 			s.run(0, "resume g --subscriber mail")

@@ -96,7 +96,7 @@ func table() []row {
 		{pkg: "internal/consumer/admission", ours: []string{"storage"}},
 		engine("internal/consumer/identity"),
 		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit", "internal/sqltx/txsession"),
-		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit").withTests("subscribe", "processor"), // its external tests wire it as a bus does
+		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit", "internal/metadata").withTests("subscribe", "processor"), // it counts its work in the stored format, and its external tests wire it as a bus does
 		engine("internal/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
 		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt"),
 		engine("processor", "internal/unroutable"),

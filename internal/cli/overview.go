@@ -13,31 +13,42 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// serviceStats is the JSON form of the stats of one of several databases.
+// serviceStats is the JSON form of the stats of a database. Only one of several has a name.
 type serviceStats struct {
-	Service string `json:"service"`
+	Service string `json:"service,omitempty"`
 	operator.Stats
+
+	Subscriptions []operator.SubscriptionStats `json:"subscriptions,omitzero"`
 }
 
 func (a *app) statsCommand() *cobra.Command {
-	return &cobra.Command{
+	var bySubscription bool
+	cmd := &cobra.Command{
 		Use: "stats", Short: "Show the backlog of the outbox and of each group", Args: cobra.NoArgs,
 		RunE: a.withServices(func(ctx context.Context, s *services, _ []string) error {
 			all, err := readEach(ctx, s, func(ctx context.Context, db database) (serviceStats, error) {
-				stats, err := db.counted(ctx).Stats(ctx)
+				op := db.counted(ctx)
+				stats, err := op.Stats(ctx)
 				stats.Instances = nonNil(stats.Instances)
-				return serviceStats{db.Service(), stats}, err
+				if err != nil || !bySubscription {
+					return serviceStats{Service: db.Service(), Stats: stats}, err
+				}
+				subscriptions, err := op.SubscriptionStats(ctx, stats)
+				return serviceStats{db.Service(), stats, nonNil(subscriptions)}, err
 			})
 			if err != nil {
 				return err
 			}
 			defer a.noteSubscriptionPauses(all)
 			t, paused := statsTable(all)
+			if bySubscription {
+				t = subscriptionsTable(all)
+			}
 			if paused {
 				defer a.notef("While a group is paused, %s.", pausedBacklog)
 			}
 			if !s.several {
-				return a.print(all[0].Stats, t)
+				return a.print(all[0], t)
 			}
 			return a.print(struct {
 				Services []serviceStats          `json:"services"`
@@ -45,6 +56,8 @@ func (a *app) statsCommand() *cobra.Command {
 			}{nonNil(all), s.failed}, t)
 		}),
 	}
+	cmd.Flags().BoolVar(&bySubscription, "subscriptions", false, "show each subscription, with its rates, mean duration and time to drain")
+	return cmd
 }
 
 // censusTime is how long stats counts before it settles for lower bounds.

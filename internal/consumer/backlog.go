@@ -105,6 +105,9 @@ func (rt *route) rowFinished() {
 
 // AttemptFailed is called with the outcome of an attempt that has not succeeded.
 func (rt *route) AttemptFailed(o storage.Outcome) {
+	if o.Kind != storage.Postpone {
+		rt.work.attemptFailed(o.Kind == storage.Fail)
+	}
 	if o.Kind == storage.Fail {
 		rt.rowFinished()
 	} else {

@@ -89,6 +89,7 @@ type Consumer struct {
 	crowding       crowding
 	importedNotes  atomic.Int64 // see identity.Resolver
 	expired        atomic.Int64 // see TakeExpired
+	arrived        arrivalMeter
 	freed          chan struct{}
 	later          func(in time.Duration, passed bool)
 	parked         func() // may be nil
@@ -334,6 +335,7 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 		}
 		if r.Succeeded {
 			rt.rowFinished()
+			rt.work.succeeded.Add(1)
 		}
 		if r.Key != "" {
 			rt.keyedRowLeaves()

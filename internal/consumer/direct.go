@@ -65,6 +65,7 @@ func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
 	m := d.Message().Clone()
 	m.ID = r.MessageID
 	rt.runner.CallDirect(work, d.s.life, r, m, func(ctx context.Context, err error) {
+		rt.Called(1, time.Since(run.Since))
 		survived() // before the reply, after which the message may be delivered again
 		d.finish(ctx, work, rt, r, err)
 	})
@@ -106,6 +107,7 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 		totals.Count(storage.Succeed)
 		rt.failures.reset(true)
 		rt.finished.Add(1)
+		rt.work.succeeded.Add(1)
 		rt.running.Record(nil, 0)
 		if err := d.track(rt.group.acking, d.Ack()); err != nil { // delivered again
 			d.warn(ctx, r, "delivery not acked", err)
@@ -145,6 +147,7 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 		totals.Count(storage.Retry)
 		rt.running.Record(err, rt.group.source.Retry.Wait)
 	}
+	rt.work.attemptFailed(parked)
 	rt.runner.LogFailure(ctx, r, parked, err)
 	return parked, err
 }

@@ -75,6 +75,7 @@ type route struct {
 	breaker  *circuit.Breaker // may be nil
 	paused   atomic.Bool      // by an operator, independently of its group
 	failures failures
+	work     workMeter
 	turns    turns
 	arrivals arrivals
 	finished atomic.Int64 // rows that have succeeded or failed permanently

@@ -218,6 +218,7 @@ func (g *group) acceptOnce(ctx context.Context, lease *engine.Lease, recs []*sto
 // admitFresh starts the inserted rows, and removes duplicates and unmatched rows from
 // the in-flight set.
 func (g *group) admitFresh(s storedPart) {
+	g.c.arrived.add(s.fresh)
 	mine := make(map[storage.ID]bool, len(s.fresh))
 	shared, polled := map[*route]bool{}, false
 	for _, rec := range s.fresh {

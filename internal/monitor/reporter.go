@@ -41,6 +41,8 @@ type Reporter struct {
 	pauses       metadata.Table[operator.Pause]
 	instances    metadata.Table[operator.Instance]
 	history      []*metadata.Recorder
+	collected    time.Time            // when rates was last added to
+	rates        metadata.Rates       // not stored yet
 	attempts     *metadata.AttemptLog // may be nil
 	queues       *queueMeter
 	topics       *topicSet
@@ -120,7 +122,7 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 	}
 	e.backlogs = backlogs{started: time.Now(), seen: map[string]oldestDue{}}
 	e.reporter = &Reporter{
-		attempts: attempts, queues: newQueueMeter(o.Transport, e.Consumer, m.Log), topics: &m.topics, topology: topology, pausable: pausable,
+		attempts: attempts, queues: newQueueMeter(o.Transport, e.Consumer, m.Log), topics: &m.topics, topology: topology, pausable: pausable, rates: metadata.Rates{},
 		monitor: m, e: e, store: o.Storage, stallAfter: o.StallTimeout, log: m.Log, self: self, wake: make(chan struct{}, 1),
 		pauses:    metadata.Open[operator.Pause](o.Storage, metadata.Pauses),
 		instances: metadata.Open[operator.Instance](o.Storage, metadata.Instances),
@@ -194,7 +196,7 @@ func (r *Reporter) run(ctx context.Context) {
 		}
 		r.try(ctx, &pausesAfter, "reading the paused groups failed; retrying", r.applyPauses)
 		r.try(ctx, &reportAfter, "reporting the instance's state failed; retrying", func(ctx context.Context) error {
-			return errors.Join(r.describe(ctx), r.flush(ctx))
+			return errors.Join(r.describe(ctx), r.flush(ctx, r.collected))
 		})
 	}
 }
@@ -342,6 +344,8 @@ func (r *Reporter) problems() []string {
 }
 
 func (r *Reporter) collect() {
+	r.collected = time.Now()
+	r.rates.Add(r.collected, consumer.TakeWorkload(r.e.Consumer))
 	sum := metadata.Counts{Expired: r.e.Consumer.TakeExpired()}
 	for _, renewer := range r.e.Outbox {
 		sent, retried, failed := renewer.Totals().Take()
@@ -356,7 +360,11 @@ func (r *Reporter) collect() {
 	}
 }
 
-func (r *Reporter) flush(ctx context.Context) error {
+// flush stores the history, and the steps of rates that have ended by the given time.
+func (r *Reporter) flush(ctx context.Context, ended time.Time) error {
+	if err := r.rates.Flush(ctx, r.store, r.self.ID, ended); err != nil {
+		return err
+	}
 	for _, h := range r.history {
 		if err := h.Flush(ctx); err != nil {
 			return err
@@ -390,7 +398,7 @@ func (r *Reporter) Finish(ctx context.Context) {
 	defer cancel()
 	r.collect()
 	r.recordStop(ctx)
-	if r.instances.Delete(ctx, r.self.ID) == nil && r.flush(ctx) == nil && r.attempts != nil {
+	if r.instances.Delete(ctx, r.self.ID) == nil && r.flush(ctx, r.collected.Add(metadata.RatesStep)) == nil && r.attempts != nil {
 		ctx, cancel := context.WithTimeout(ctx, lastAttemptsTimeout)
 		defer cancel()
 		_ = r.attempts.Flush(ctx)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/handlercall"
@@ -108,6 +109,11 @@ func (a *attempt) end() {
 	a.inbox.close()
 	a.rt.Running.Abort() // unless a result was recorded
 	a.rt.subscription.EndRun(a.running)
+	calls := int(a.started.Load())
+	if a.rt.Joins {
+		calls = 1
+	}
+	a.rt.subscription.Called(calls, time.Since(a.running.Since))
 	a.countDetachedCall()
 	a.job.releasePermit()
 }

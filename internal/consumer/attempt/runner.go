@@ -67,6 +67,8 @@ type Subscription interface {
 	BeginRun(r *engine.Row) *Run
 	ContinueRun(r *engine.Row) *Run
 	EndRun(run *Run)
+	// Called reports how often an attempt has called the handler, and its duration including the commit.
+	Called(calls int, took time.Duration)
 	// RowDone is called when a job has returned a row to the executor.
 	RowDone(id storage.ID)
 	// HandlerSucceeded and HandlerFailed report the results that say whether the handler works.

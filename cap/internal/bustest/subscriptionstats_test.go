@@ -1,0 +1,96 @@
+package bustest
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func (s *service) figures() []operator.SubscriptionStats {
+	s.Helper()
+	census, err := s.operator.Census(s.Context())
+	s.must(err)
+	op := s.operator.WithCensus(census)
+	stats, err := op.Stats(s.Context())
+	s.must(err)
+	list, err := op.SubscriptionStats(s.Context(), stats)
+	s.must(err)
+	return list
+}
+
+func takesASecond(context.Context, string) error {
+	time.Sleep(time.Second)
+	return nil
+}
+
+func TestFiguresShowTheSlowHandlerAndItsTimeToDrain(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var writes atomic.Int64
+		counted := faultstore.Wrap(s.store, faultstore.Hooks{PutEntry: func(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+			if e.Kind == "subscriptions-1m" {
+				writes.Add(1)
+			}
+			return s.store.PutEntry(ctx, e, ttl)
+		}})
+		reject := func(context.Context, string) error { return subscribe.Reject(errIndex) }
+		bus := s.start(func(o *cap.Options) { o.Storage = counted }, inShop("charge", reject), inShop("mail", takesASecond, subscribe.Concurrency(1)))
+		pass(time.Second / 2)
+		s.publishNumbers(bus, 500)
+		pass(80 * time.Second)
+		if charge := s.figures()[0]; charge.Recent.FailedAttempts != 500 || charge.Failed.String() != "500" || charge.Backlog.String() != "0" || charge.Growing {
+			t.Errorf("charge has %+v, and %s failed", charge.Recent, charge.Failed)
+		}
+		if mail := s.figures()[1]; !mail.Growing || mail.Recent.Arrived != 500 {
+			t.Errorf("after the burst, mail has %+v", mail.Recent)
+		}
+		pass(2 * time.Minute)
+		mail := s.figures()[1]
+		if mail.Recent.Succeeded != 60 || mail.Recent.MeanDuration != time.Second || mail.DrainTime.Round(10*time.Second) != 5*time.Minute || writes.Load() != 3 {
+			t.Errorf("mail has %+v, drains in %s, and took %d writes", mail.Recent, mail.DrainTime, writes.Load())
+		}
+		s.must(bus.Stop(s.Context()))
+		pass(2 * time.Minute)
+		if mail := s.figures()[1]; int(mail.Hour.Succeeded)+mail.Backlog.Count != 500 {
+			t.Errorf("after the instance has stopped, mail has %+v and a backlog of %s", mail.Hour, mail.Backlog)
+		}
+	})
+}
+
+func TestTimeToDrainIsLeftOutWhereItWouldBeWrong(t *testing.T) {
+	t.Parallel()
+	report := func(in operator.Instance) func(*service) {
+		return func(s *service) {
+			s.must(metadata.Open[operator.Instance](s.store, metadata.Instances).Put(s.Context(), "other", in, 0))
+		}
+	}
+	for name, change := range map[string]func(*service){
+		"a pause":                 (*service).pauseMail,
+		"an older instance":       report(operator.Instance{Subscriptions: []operator.Subscription{{Group: "shop", Name: "mail"}}}),
+		"a backlog in the broker": report(operator.Instance{Queues: []operator.QueueDepth{{Group: "shop", Backlog: new(7)}}}),
+		"no counts": func(s *service) {
+			var err error
+			s.operator, err = operator.New(faultstore.Wrap(s.store, faultstore.Hooks{Hide: faultstore.SubscriptionInspector}), operator.Config{})
+			s.must(err)
+			wantText(s, s.figures()[0].Backlog, "?")
+		},
+	} {
+		inService(t, func(s *service) {
+			s.publishNumbers(s.start(nil, inShop("mail", takesASecond, subscribe.Concurrency(1))), 200)
+			pass(140 * time.Second)
+			before := s.figures()[0].DrainTime
+			change(s)
+			if after := s.figures()[0].DrainTime; before == 0 || after != 0 {
+				t.Errorf("the time to drain is %s, and %s with %s", before, after, name)
+			}
+		})
+	}
+}

@@ -1,0 +1,25 @@
+package cli
+
+import (
+	"cmp"
+	"time"
+)
+
+func subscriptionsTable(all []serviceStats) table {
+	t := table{{"SERVICE", "GROUP", "SUBSCRIPTION", "BACKLOG", "FAILED", "ARRIVED/MIN", "HANDLED/MIN", "FAILED ATTEMPTS/MIN", "MEAN DURATION", "TIME TO DRAIN", "PAUSED"}}
+	for _, stats := range all {
+		for _, s := range stats.Subscriptions {
+			var mean string
+			if s.Recent.Calls > 0 {
+				mean = s.Recent.MeanDuration.Round(100 * time.Microsecond).String()
+			}
+			drain := formatDuration(s.DrainTime)
+			if s.Growing {
+				drain = "growing"
+			}
+			t.add(stats.Service, s.Group, cmp.Or(s.Subscriber, "(none)"), s.Backlog.String(), s.Failed.String(),
+				s.FormatRate(s.Recent.Arrived), s.FormatRate(s.Recent.Succeeded), s.FormatRate(s.Recent.FailedAttempts), mean, drain, describePause(s.Pause))
+		}
+	}
+	return t.withoutEmpty("SERVICE", "PAUSED")
+}

@@ -1,0 +1,163 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/internal/metadata"
+)
+
+// SubscriptionStats is the backlog and the recent activity of a subscription, over all instances and versions.
+type SubscriptionStats struct {
+	SubscriptionID
+
+	// Backlog counts the scheduled and the retrying messages.
+	Backlog Amount `json:"backlog"`
+	Failed  Amount `json:"failed"`
+	Pause   *Pause `json:"pause,omitempty"`
+	// Recent covers the last full minute, or up to five if there were few calls.
+	Recent Activity `json:"recent"`
+	// Hour is the sum of Minutes, which are the last 60 full ones, the oldest first.
+	Hour    Activity   `json:"hour"`
+	Minutes []Activity `json:"-"`
+	// Partial means that an instance does not record its activity.
+	Partial bool `json:"partial,omitempty"`
+	// Growing means that more messages have recently arrived than finished. DrainTime is how long the backlog
+	// takes at the recent rates. Neither is set with Partial, during a pause, or for a backlog of a few seconds.
+	// DrainTime also needs an exact Backlog, and none in the broker.
+	Growing   bool          `json:"growing,omitempty"`
+	DrainTime time.Duration `json:"drain_time,omitempty"`
+}
+
+// Activity is what a subscription has done in a period.
+type Activity struct {
+	Start          time.Time     `json:"start"`
+	Length         time.Duration `json:"length"`
+	Arrived        int64         `json:"arrived"`   // stored in the inbox
+	Succeeded      int64         `json:"succeeded"` // including expired and replaced messages
+	Failed         int64         `json:"failed"`    // permanently
+	FailedAttempts int64         `json:"failed_attempts"`
+	Calls          int64         `json:"calls"` // a batch is one call
+	// MeanDuration is that of a call with its middleware and its commit.
+	MeanDuration time.Duration `json:"mean_duration"`
+}
+
+// FormatRate returns one of the counts in Recent as a rate per minute. A partial one is marked as in Amount.String.
+func (s SubscriptionStats) FormatRate(count int64) string {
+	rate := strings.TrimSuffix(fmt.Sprintf("%.1f", float64(count)/s.Recent.Length.Minutes()), ".0")
+	switch {
+	case !s.Partial:
+		return rate
+	case count == 0:
+		return "?"
+	}
+	return rate + "+"
+}
+
+const (
+	// The recent activity goes back until it has minRecentCalls, but at most maxRecent.
+	minRecentCalls, maxRecent = 20, 5 * time.Minute
+	// ordinaryBacklog is how much work a subscription can have waiting although it keeps up.
+	ordinaryBacklog = 5 * time.Second
+)
+
+// SubscriptionStats breaks a result of Stats down by subscription, sorted by group and name. The counts are
+// unknown unless o comes from WithCensus and the storage is a storage.SubscriptionInspector.
+func (o *Operator) SubscriptionStats(ctx context.Context, stats Stats) (list []SubscriptionStats, err error) {
+	rates, err := metadata.ReadRates(ctx, o.storage)
+	if err != nil && !errors.Is(err, ErrNoMetadata) {
+		return nil, fmt.Errorf("operator: subscriptions: %w", err)
+	}
+	end := time.Now().UTC().Add(-2 * metadata.SyncInterval).Truncate(metadata.RatesStep) // all instances have stored the steps until then
+	all := o.countSubscriptions(stats)
+	for _, id := range slices.SortedFunc(maps.Keys(all), SubscriptionID.compare) {
+		s := all[id]
+		s.Partial = err != nil || HasOlderInstance(stats.Instances, id)
+		s.addActivity(rates, end)
+		if i := slices.IndexFunc(stats.Groups, func(g GroupStats) bool { return g.Name == id.Group }); i >= 0 {
+			s.forecast(stats.Groups[i])
+		}
+		list = append(list, *s)
+	}
+	return list, nil
+}
+
+// countSubscriptions returns the subscriptions that have an instance, a pause or counted messages.
+func (o *Operator) countSubscriptions(stats Stats) map[SubscriptionID]*SubscriptionStats {
+	var counts Counts
+	if o.census != nil && o.census.bySubscription {
+		counts = o.census.counts[Received]
+	}
+	exact := map[State]bool{}
+	for _, c := range counts.States {
+		exact[c.State] = !c.More
+	}
+	all := map[SubscriptionID]*SubscriptionStats{}
+	get := func(id SubscriptionID) *SubscriptionStats {
+		if all[id] == nil {
+			all[id] = &SubscriptionStats{SubscriptionID: id, Backlog: Amount{More: !exact[Scheduled] || !exact[Retrying]}, Failed: Amount{More: !exact[Failed]}}
+		}
+		return all[id]
+	}
+	for _, in := range stats.Instances {
+		for _, sub := range in.Subscriptions {
+			if s := get(sub.ID()); sub.BrokerRetry { // the broker counts only by group
+				s.Backlog.More, s.Failed.More = true, true
+			}
+		}
+	}
+	for _, p := range stats.SubscriptionPauses {
+		get(p.ID()).Pause = &p.Pause
+	}
+	for _, line := range counts.Lines {
+		if s := get(SubscriptionID{line.Group, line.Subscriber}); line.State == Failed {
+			s.Failed.Count += line.Rows
+		} else {
+			s.Backlog.Count += line.Rows
+		}
+	}
+	return all
+}
+
+func (s *SubscriptionStats) addActivity(rates metadata.Rates, end time.Time) {
+	var sum metadata.Work
+	for length := metadata.RatesStep; length <= time.Hour; length += metadata.RatesStep {
+		start := end.Add(-length)
+		step := rates[start.Unix()][s.Group][s.Subscriber]
+		sum = sum.Plus(step)
+		s.Minutes = append(s.Minutes, activityOf(step, start, metadata.RatesStep))
+		s.Hour = activityOf(sum, start, length)
+		if s.Recent.Calls < minRecentCalls && length <= maxRecent {
+			s.Recent = s.Hour
+		}
+	}
+	slices.Reverse(s.Minutes)
+}
+
+func activityOf(w metadata.Work, start time.Time, length time.Duration) Activity {
+	return Activity{
+		Start: start, Length: length, Arrived: w.Arrived, Succeeded: w.Succeeded, Failed: w.Failed, FailedAttempts: w.FailedAttempts,
+		Calls: w.Calls, MeanDuration: w.CallTime / time.Duration(max(w.Calls, 1)),
+	}
+}
+
+func (s *SubscriptionStats) forecast(g GroupStats) {
+	finished := s.Recent.Succeeded + s.Recent.Failed
+	timeAtRate := func(messages int64) time.Duration {
+		return s.Recent.Length * time.Duration(s.Backlog.Count) / time.Duration(messages)
+	}
+	keepsUp := s.Backlog.Count == 0 || finished > 0 && timeAtRate(finished) < ordinaryBacklog
+	if keepsUp || s.Partial || s.Pause != nil || g.Pause != nil {
+		return
+	}
+	s.Growing = s.Recent.Arrived > finished
+	inBroker := g.BrokerBacklog != nil && *g.BrokerBacklog > 0
+	if finished > s.Recent.Arrived && !s.Backlog.More && !inBroker {
+		s.DrainTime = timeAtRate(finished - s.Recent.Arrived)
+	}
+}
