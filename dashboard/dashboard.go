@@ -89,13 +89,13 @@ func New(cfg Config) (*Dashboard, error) {
 		return nil, fmt.Errorf("dashboard: %w", err)
 	}
 	d.pages = map[string]pageFunc{
-		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap,
+		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap, "instances": d.instances,
 		"confirm": changing(inService(d.confirm)), "apply": changing(d.apply), "edit": changing(inService(d.edit)),
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
 	}
 	for name, serve := range map[string]pageFunc{
 		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "subscriptions": d.subscriptions, "tenants": d.tenants,
-		"instances": d.instances, "audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga, "schedules": d.schedules,
+		"audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga, "schedules": d.schedules,
 	} {
 		d.pages[name] = inService(serve)
 	}

@@ -9,9 +9,14 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-type instancesPage struct {
+type serviceInstances struct {
+	Service   string
 	Instances []operator.Instance
-	Running   []runningRow
+}
+
+type instancesPage struct {
+	Services []serviceInstances
+	Running  []runningRow
 }
 
 // runningRow is an attempt that was under way when its instance last reported.
@@ -35,9 +40,16 @@ func runningRows(service string, instances []operator.Instance) (rows []runningR
 }
 
 func (d *Dashboard) instances(ctx context.Context, r *request) error {
-	list, err := r.service.op.Instances(ctx)
+	services, err := readSelected(ctx, r, func(ctx context.Context, s *service) (serviceInstances, error) {
+		list, err := s.op.Instances(ctx)
+		return serviceInstances{s.Name, list}, err
+	})
 	if err != nil {
 		return err
 	}
-	return render(d, r, "instances", instancesPage{list, runningRows(r.service.Name, list)})
+	p := instancesPage{Services: services}
+	for _, s := range services {
+		p.Running = append(p.Running, runningRows(s.Service, s.Instances)...)
+	}
+	return render(d, r, "instances", p)
 }

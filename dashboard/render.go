@@ -57,7 +57,7 @@ func (v view[T]) CanChangeIn(service string) bool { return v.request.roles[servi
 // Switch returns the URL of the closest page in another service, or in all.
 func (v view[T]) Switch(service string) string {
 	page := "./"
-	if v.Page == "failures" || service != "" && slices.Contains([]string{"messages", "sagas", "schedules", "subscriptions", "tenants", "instances", "audit"}, v.Page) {
+	if v.Page == "failures" || v.Page == "instances" || service != "" && slices.Contains([]string{"messages", "sagas", "schedules", "subscriptions", "tenants", "audit"}, v.Page) {
 		page = v.Page
 	}
 	return link(page, "service", service)

@@ -88,6 +88,15 @@ func TestOverviewOfSeveralServicesSharesTheCountLimit(t *testing.T) {
 	})
 }
 
+func TestInstancesOfAllServicesAreListed(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.configure(dashboard.Config{Services: []dashboard.Service{{Name: "idle", Storage: memstore.New(memstore.Config{})}, {Name: "shop", Bus: s.bus}}})
+		s.get("instances", "idle</a></h2>", "No instance is running", "shop</a></h2>", "order.placed → billing")
+		s.wantAbsent("instances?service=idle", "billing")
+	})
+}
+
 func TestOneSearchLeadsToTheFlowThroughAllServices(t *testing.T) {
 	t.Parallel()
 	inServices(t, dashboard.Config{}, func(s *site, _ *atomic.Bool) {

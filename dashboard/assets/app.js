@@ -1,4 +1,4 @@
-// Every page works without this script. It adds the theme switch, the search shortcut
+// Every page works without this script. It adds the theme switch, the search shortcut, local times
 // and automatic refreshing, and follows the links that continue a long scan.
 "use strict";
 
@@ -13,6 +13,25 @@ function switchTheme() {
   const dark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
   root.dataset.theme = dark ? "light" : "dark";
   localStorage.setItem("gocap-theme", root.dataset.theme);
+}
+
+const zoneFormat = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
+
+// localText returns a time in the browser's zone, as in "2026-03-04 10:20:30.123".
+function localText(time) {
+  return new Date(time - time.getTimezoneOffset() * 60000).toISOString().replace("T", " ").slice(0, -1);
+}
+
+// localize converts the page's own times. Those in headers, bodies and errors stay as they are.
+function localize(main) {
+  const convert = (text) => text.replace(/^(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC/, (_, day, clock) => {
+    const time = new Date(`${day}T${clock}Z`);
+    return `${localText(time).slice(0, 19)} ${zoneFormat.formatToParts(time).find((part) => part.type === "timeZoneName").value}`;
+  });
+  for (const e of main.querySelectorAll("time, svg title")) {
+    e.textContent = "clock" in e.dataset ? localText(new Date(e.dateTime)).slice(11) : convert(e.textContent);
+    if (e.title) e.title = convert(e.title);
+  }
 }
 
 // inUse reports whether replacing the content would discard input or a selection.
@@ -41,6 +60,7 @@ async function fetchMain(search, signal, statuses = [200]) {
   if (!statuses.includes(response.status)) throw new Error(response.statusText);
   const main = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main[data-refresh-seconds]");
   if (!main) throw new Error("not a dashboard page");
+  localize(main);
   return main;
 }
 
@@ -145,6 +165,8 @@ function showCounts(main, cards) {
 addEventListener("DOMContentLoaded", () => {
   document.getElementById("theme").addEventListener("click", switchTheme);
   const main = document.querySelector("main");
+  document.getElementById("zone").textContent = zoneFormat.resolvedOptions().timeZone;
+  localize(main);
   keepFresh(main);
   if (main.querySelector("#scan")) scan(main, "a[data-continue]", replaceScanned);
   if (main.querySelector("#causes") && beginsAtNewest) scan(main, "a[rel=next]", mergeCauses);

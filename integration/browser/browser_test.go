@@ -104,6 +104,7 @@ func (b *tab) inspect(name string) {
 		if dir := os.Getenv("GOCAP_SCREENSHOTS"); dir != "" {
 			b.MustScreenshotFullPage(filepath.Join(dir, name+[]string{"-phone.png", ".png"}[i]))
 		}
+		b.checkAccessibility(name)
 	}
 	if dir := os.Getenv("GOCAP_SCREENSHOTS"); dir != "" {
 		theme := b.MustEval(`() => { const d = document.documentElement.dataset, was = d.theme; d.theme = "dark"; return was }`).Str()
@@ -112,5 +113,34 @@ func (b *tab) inspect(name string) {
 	}
 	if problem := b.MustEval(`() => sessionStorage.problem ?? ""`).Str(); problem != "" {
 		b.t.Fatalf("%s: %s", name, problem)
+	}
+}
+
+// seriousFindings runs axe-core in both themes.
+const seriousFindings = `async () => {
+	const data = document.documentElement.dataset, was = data.theme, found = new Set()
+	for (data.theme of ["light", "dark"]) {
+		for (const v of (await axe.run({ preload: false, resultTypes: ["violations"] })).violations) {
+			if (["serious", "critical"].includes(v.impact)) found.add(v.id + ": " + v.nodes[0].html.slice(0, 200))
+		}
+	}
+	data.theme = was
+	return [...found].join("\n")
+}`
+
+// checkAccessibility does nothing unless GOCAP_AXE names the file axe.min.js of axe-core.
+func (b *tab) checkAccessibility(name string) {
+	b.t.Helper()
+	path := os.Getenv("GOCAP_AXE")
+	if path == "" {
+		return
+	}
+	source, err := os.ReadFile(path) //nolint:gosec // the developer's own file
+	harness.Must(b.t, err)
+	b.renewTimeout()
+	_, err = proto.RuntimeEvaluate{Expression: string(source)}.Call(b)
+	harness.Must(b.t, err)
+	if findings := b.MustEval(seriousFindings).Str(); findings != "" {
+		b.t.Errorf("%s: %s", name, findings)
 	}
 }
