@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/bench/internal/drain"
 	"github.com/capbus/gocap/bench/internal/fair"
 	"github.com/capbus/gocap/bench/internal/history"
+	"github.com/capbus/gocap/bench/internal/incident"
 	"github.com/capbus/gocap/bench/internal/pages"
 	"github.com/capbus/gocap/bench/internal/repositories"
 	"github.com/capbus/gocap/bench/internal/sagas"
@@ -37,6 +38,7 @@ func subcommands() []subcommand {
 		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
 		{"fair", "effect of failing messages on the others", fair.Run},
 		{"history", "effect of retained rows on polling", history.Run},
+		{"incident", "the dashboard with many failures and a backlog, on PostgreSQL and MariaDB", incident.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
 		{"repositories", "the pool that follows the context against Handle, SQLHandle and the plain pool", repositories.Run},
