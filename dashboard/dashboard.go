@@ -141,6 +141,7 @@ func (d *Dashboard) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Referrer-Policy", "same-origin")
 	w.Header().Set("Cache-Control", "no-store")
+	hr = withOwnQuery(hr)
 	user, ok := d.authorize(w, hr)
 	if !ok {
 		return
