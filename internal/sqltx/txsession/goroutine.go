@@ -2,6 +2,7 @@ package txsession
 
 import (
 	"bytes"
+	"iter"
 	"runtime"
 	"sync"
 )
@@ -21,6 +22,15 @@ func currentGoroutine() goroutine {
 	defer stackBuffers.Put(buffer)
 	trace := buffer[:runtime.Stack(buffer[:], false)]
 	return goroutine{id: numberAfter(trace, "goroutine "), parent: numberAfter(trace, " in goroutine ")}
+}
+
+// currentID returns the id of currentGoroutine in a time that does not grow with the stack. It asks a new
+// goroutine for its parent, and iter.Pull switches to one without the scheduler.
+func currentID() uint64 {
+	next, stop := iter.Pull(func(yield func(uint64) bool) { yield(currentGoroutine().parent) })
+	defer stop()
+	id, _ := next()
+	return id
 }
 
 // numberAfter returns the number that follows the first occurrence of words, or 0.

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"log/slog"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -92,6 +93,15 @@ func TestStrictTransactionsThatBeginWithAReadRunInSeries(t *testing.T) {
 		all.Wait()
 		s.must(s.commit())
 	})
+}
+
+func TestBothWaysReadTheSameGoroutineID(t *testing.T) {
+	t.Parallel()
+	runtime.LockOSThread() // iter.Pull has rules for such a goroutine
+	defer runtime.UnlockOSThread()
+	if got, want := currentID(), currentGoroutine().id; got != want || got == 0 {
+		t.Errorf("currentID returns %d in goroutine %d", got, want)
+	}
 }
 
 func TestGoroutineWithoutAnIDIsNeverNested(t *testing.T) {

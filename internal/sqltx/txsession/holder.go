@@ -145,8 +145,12 @@ func (h *holder) relyOn(r *request) (locks bool) {
 // noteUser passes the holder to a goroutine that locks in it, or back to its beginner. Some transaction managers
 // call Begin in a helper goroutine, so the first statement passes it too, unless it is from a child of the beginner.
 func (h *holder) noteUser(r *request, locks bool) {
-	handedOver := h.active.IsZero() && r.goroutine().parent != h.beginner
-	if handedOver || locks || h.goroutine != h.beginner && r.goroutine().id == h.beginner {
+	first := h.active.IsZero()
+	switch {
+	case !first && !locks && h.goroutine == h.beginner:
+	case r.caller == nil && currentID() == h.beginner: // the usual case needs no stack trace of the caller
+		h.goroutine = h.beginner
+	case locks, r.goroutine().id == h.beginner, first && r.goroutine().parent != h.beginner:
 		h.goroutine = r.goroutine().id
 	}
 }
