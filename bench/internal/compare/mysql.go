@@ -26,6 +26,7 @@ func serviceMySQL(o options) (rows []scenario) {
 
 func peakMySQL(o options) []scenario {
 	loads := []load{
+		{clients: 200, duration: 20 * time.Second},
 		{clients: 2000, duration: 15 * time.Second},
 		{clients: 2000, joinTx: true, duration: 15 * time.Second},
 		{clients: 8, backlog: 5000, workers: 64, duration: 10 * time.Second},
