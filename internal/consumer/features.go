@@ -6,6 +6,7 @@ import "github.com/capbus/gocap/storage"
 type features struct {
 	operator    storage.Operator
 	subscribers storage.SubscriberLister
+	inspector   storage.SubscriptionInspector
 	received    storage.ReceivedFinder
 	metadata    storage.Metadata
 	settler     storage.BatchSettler
@@ -16,6 +17,7 @@ type features struct {
 func featuresOf(s storage.Storage) (f features) {
 	f.operator, _ = storage.As[storage.Operator](s)
 	f.subscribers, _ = storage.As[storage.SubscriberLister](s)
+	f.inspector, _ = storage.As[storage.SubscriptionInspector](s)
 	f.received, _ = storage.As[storage.ReceivedFinder](s)
 	f.metadata, _ = storage.As[storage.Metadata](s)
 	f.settler, _ = storage.As[storage.BatchSettler](s)

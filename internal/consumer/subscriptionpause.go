@@ -1,9 +1,12 @@
 package consumer
 
 import (
+	"context"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
 )
 
 // SetSubscriptionPause sets or ends the pause that an operator has stored for one of Routes, and reports whether
@@ -34,6 +37,22 @@ func (rt *route) resume() {
 	rt.group.mu.Lock()
 	defer rt.group.mu.Unlock()
 	rt.group.active = time.Now() // the time of the pause is no stall
+}
+
+// onlyPausedRowsAreStale reports whether the group has a paused subscription, and no rows of others have been due for
+// UnhandledAfter. A poll for stale rows would then only move the paused backlog to this instance, which would have to
+// handle it alone after the pause. It reports false if the backlog cannot be read.
+func (g *group) onlyPausedRowsAreStale(ctx context.Context, version string) bool {
+	isPaused := func(rt *route) bool { return rt != nil && rt.paused.Load() }
+	if g.c.store.inspector == nil || !slices.ContainsFunc(g.routes, isPaused) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	waiting, err := g.c.store.inspector.WaitingBySubscription(ctx, version)
+	return err == nil && !slices.ContainsFunc(waiting, func(w storage.SubscriptionWaiting) bool {
+		return w.Group == g.name && w.Overdue >= g.c.cfg.UnhandledAfter && !isPaused(g.c.queues[queueKey{w.Group, w.Subscriber}])
+	})
 }
 
 // Paused implements attempt.Subscription.

@@ -188,7 +188,7 @@ func (c *Consumer) group(name string) *group {
 func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease, absent *absences, returned *map[storage.ID]bool) (some bool, err error) {
 	var queues []storage.Lane
 	for _, name := range c.active() {
-		if !absent.awaits(name) { // the query cannot leave out one subscription
+		if !absent.awaits(name) && !c.group(name).onlyPausedRowsAreStale(ctx, absent.version) { // the query cannot leave out one subscription
 			queues = append(queues, storage.Lane{Group: name, Limit: matchBatch})
 		}
 	}

@@ -159,3 +159,28 @@ func TestPausesThatCannotWorkAreRefused(t *testing.T) {
 		s.wantError(pause(mailID(), true), operator.ErrUnsupported)
 	})
 }
+
+func TestLongPauseLeavesItsBacklogToAllInstances(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var mail journal
+		bus := s.start(func(o *cap.Options) { o.UnhandledAfter = time.Minute }, inShop("mail", mail.handle))
+		s.pauseMail()
+		s.publishNumbers(bus, 50)
+		pass(3 * time.Minute)
+		l, err := s.store.List(s.Context(), storage.Filter{Box: storage.Inbox}, storage.Page{Limit: storage.MaxPage})
+		s.must(err)
+		if unowned := slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return r.OwnerLiving }); len(unowned) != 50 {
+			t.Errorf("only %d of the 50 waiting messages are available to other instances", len(unowned))
+		}
+
+		orphan := &storage.Record{ID: ids.New(), Version: "v1", Topic: "paid", Group: "shop", Subscriber: "removed", MessageID: "1", Headers: []byte(`{}`)}
+		_, err = s.joinBriefly().Accept(s.Context(), orphan)
+		s.must(err)
+		pass(3 * time.Minute)
+		if state := s.received("paid").State; state != operator.Failed {
+			t.Errorf("the message of a removed subscription is %s, want failed", state)
+		}
+		s.wantCalls(&mail)
+	})
+}
