@@ -60,7 +60,8 @@ func (s SubscriptionStats) FormatRate(count int64) string {
 }
 
 const (
-	// The recent activity goes back until it has minRecentCalls, but at most maxRecent.
+	// The recent activity goes back until it has minRecentCalls, but at most maxRecent. It ends before an earlier
+	// minute that has so many alone, because that minute would hide that the handler has become slow.
 	minRecentCalls, maxRecent = 20, 5 * time.Minute
 	// ordinaryBacklog is how much work a subscription can have waiting although it keeps up.
 	ordinaryBacklog = 5 * time.Second
@@ -132,7 +133,8 @@ func (s *SubscriptionStats) addActivity(rates metadata.Rates, end time.Time) {
 		sum = sum.Plus(step)
 		s.Minutes = append(s.Minutes, activityOf(step, start, metadata.RatesStep))
 		s.Hour = activityOf(sum, start, length)
-		if s.Recent.Calls < minRecentCalls && length <= maxRecent {
+		laterCalls := sum.Calls - step.Calls
+		if length == metadata.RatesStep || length <= maxRecent && max(laterCalls, step.Calls) < minRecentCalls {
 			s.Recent = s.Hour
 		}
 	}

@@ -94,3 +94,23 @@ func TestTimeToDrainIsLeftOutWhereItWouldBeWrong(t *testing.T) {
 		})
 	}
 }
+
+func TestABusyMinuteDoesNotHideThatAHandlerHasBecomeSlow(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var calls atomic.Int64
+		slowsDown := func(context.Context, string) error {
+			if calls.Add(1) > 400 {
+				time.Sleep(20 * time.Second)
+			}
+			return nil
+		}
+		bus := s.start(nil, inShop("mail", slowsDown, subscribe.Concurrency(1)))
+		pass(time.Second)
+		s.publishNumbers(bus, 502)
+		pass(255 * time.Second)
+		if mail := s.figures()[0]; mail.Recent.MeanDuration != 20*time.Second || mail.DrainTime != 30*time.Minute {
+			t.Errorf("mail has %+v, and drains in %s", mail.Recent, mail.DrainTime)
+		}
+	})
+}
