@@ -12,7 +12,7 @@ const (
 	// minLetters is the length below which ids and names look too much alike.
 	minLetters = 12
 	// minScore is the score from which letters count as random. Less is enough after a short lower-case
-	// prefix such as "cus_", because few names have that form.
+	// prefix such as "cus_", unless the letters have the form of capitalized words.
 	minScore, minScoreAfterPrefix = 1, -3
 	maxPrefix                     = 5
 )
@@ -28,7 +28,7 @@ func In(word string) bool {
 		return false
 	}
 	needed := minScore
-	if len(parts) == 2 && len(prefix) <= maxPrefix && prefix == strings.ToLower(prefix) {
+	if len(parts) == 2 && len(prefix) <= maxPrefix && prefix == strings.ToLower(prefix) && !isCapitalizedWords(parts[1]) {
 		needed = minScoreAfterPrefix
 	}
 	return slices.ContainsFunc(parts, func(part string) bool {
@@ -39,6 +39,17 @@ func In(word string) bool {
 // namesSchemaObject knows the usual prefixes of constraints, indexes and the like, whose names are often abbreviated.
 func namesSchemaObject(prefix string) bool {
 	return slices.Contains([]string{"fk", "pk", "uk", "uq", "ux", "ix", "idx", "ck", "chk", "tbl", "trg", "sp", "usp"}, strings.ToLower(prefix))
+}
+
+// isCapitalizedWords reports whether letters begin with a capital, and two lower-case letters follow each capital.
+func isCapitalizedWords(letters string) bool {
+	for i, r := range letters {
+		rest := letters[i+1:]
+		if unicode.IsUpper(r) && (len(rest) < 2 || strings.ContainsFunc(rest[:2], unicode.IsUpper)) {
+			return false
+		}
+	}
+	return unicode.IsUpper(rune(letters[0]))
 }
 
 func mixesCases(letters string) bool {

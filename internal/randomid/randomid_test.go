@@ -9,6 +9,7 @@ import (
 func TestNamesAreNoIDs(t *testing.T) {
 	t.Parallel()
 	for name := range strings.FieldsSeq(`fk_OrderItems fk_CustOrdHdrTbl IX_Orders_CustomerID app_OrderLineItems XMLHttpRequest getHTTPResponse
+		err_CvcCheckFailed err_ZipCheckFailed db_LockMaxQuota
 		ProductSKUByID DingDanXiangQing java.lang.NullPointerException ECONNREFUSED DEADLINE_EXCEEDED Unauthenticated ____________`) {
 		if In(name) {
 			t.Errorf("%s counts as an id", name)
