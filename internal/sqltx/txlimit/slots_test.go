@@ -203,3 +203,23 @@ func TestStalledHandlersGetTheSlotOfRequests(t *testing.T) {
 		}
 	})
 }
+
+func TestQueuedRequestsLeaveSlotsForBusyEngines(t *testing.T) {
+	t.Parallel()
+	for engines, want := range map[int64]int{0: 8, 3: 5, 20: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &Slots{size: 8}
+			for range 50 {
+				go s.Enter(t.Context(), Request)
+			}
+			synctest.Wait()
+			s.engines.Store(engines)
+			for range s.size {
+				s.Leave(Ticket{class: Request})
+			}
+			if taken, _ := s.Counts(Request); taken != want {
+				t.Errorf("requests have %d slots beside %d statements of engines, want %d", taken, engines, want)
+			}
+		})
+	}
+}
