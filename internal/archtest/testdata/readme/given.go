@@ -54,6 +54,7 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mongodb"
+	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/storage/pgxtx"
 	"github.com/capbus/gocap/storage/postgres"
