@@ -18,43 +18,62 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-type Product struct{ ID, Name string }
-
-type Listing struct{ Title string }
-
-// Catalog is an ordinary repository, which knows nothing of gocap.
-type Catalog struct{ db *gorm.DB }
-
-func (c Catalog) Add(ctx context.Context, p Product) error {
-	log.Println("handled:", p.Name)
-	return c.db.WithContext(ctx).Create(&Listing{Title: p.Name}).Error
-}
-
 func main() {
 	fx.New(
 		cap.ProvideStorage(sqlite.Open, "hello.db", sqlite.Config{}),
 		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		fx.Supply(cap.Options{DefaultGroupName: "shop"}),
 		fx.Provide(cap.Module),
-		fx.Provide((*gormstore.Store).ContextDB), // a *gorm.DB that joins the handler's transaction
-		fx.Invoke(func(db *gorm.DB) error {
-			// Each listing is written exactly once: an error rolls it back and causes a retry.
-			cap.Subscribe("product.added", Catalog{db}.Add, subscribe.Unordered(), subscribe.Timeout(10*time.Second))
-			return db.AutoMigrate(&Product{}, &Listing{})
-		}),
-		// Depending on *cap.Bus makes fx start the bus, before this hook.
-		fx.Invoke(func(lc fx.Lifecycle, _ *cap.Bus, db *gorm.DB) {
-			lc.Append(fx.StartHook(func(ctx context.Context) error { return addProduct(ctx, db) }))
-		}),
+		fx.Provide(NewDB, NewProducts, NewCatalog),
+		fx.Invoke(subscribeCatalog, addLampOnStart),
 	).Run() // until Ctrl-C
 }
 
-func addProduct(ctx context.Context, db *gorm.DB) error {
-	return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		p := Product{ID: cap.NewID(), Name: "lamp"}
+type Product struct{ ID, Name string }
+
+type Listing struct{ Title string }
+
+// NewDB returns a *gorm.DB whose statements join a handler's transaction.
+func NewDB(store *gormstore.Store) (*gorm.DB, error) {
+	db := store.ContextDB()
+	return db, db.AutoMigrate(&Product{}, &Listing{})
+}
+
+// Products stores each product and its message in one transaction.
+type Products struct{ db *gorm.DB }
+
+func NewProducts(db *gorm.DB) *Products { return &Products{db: db} }
+
+func (s *Products) Add(ctx context.Context, p Product) error {
+	return s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 		if err := tx.Create(&p).Error; err != nil {
 			return err
 		}
-		return cap.Publish(ctx, tx, "product.added", p) // sent only if tx commits
+		return cap.Publish(ctx, tx, "product.added", p, cap.WithKey(p.ID))
 	})
+}
+
+// Catalog is an ordinary repository, which knows nothing of gocap.
+type Catalog struct{ db *gorm.DB }
+
+func NewCatalog(db *gorm.DB) *Catalog { return &Catalog{db: db} }
+
+func (c *Catalog) AddListing(ctx context.Context, p Product) error {
+	log.Println("handled:", p.Name)
+	return c.db.WithContext(ctx).Create(&Listing{Title: p.Name}).Error
+}
+
+func subscribeCatalog(catalog *Catalog) {
+	cap.Subscribe("product.added", catalog.AddListing,
+		subscribe.OrderedWith("products"), // order: messages with the same key run in sequence
+		subscribe.Timeout(10*time.Second), // timeout: the handler's context ends after this time
+		subscribe.Concurrency(8),          // workers: up to eight keys are handled at once
+	)
+}
+
+// addLampOnStart stands in for your HTTP server. Its *cap.Bus parameter makes fx start the bus first.
+func addLampOnStart(lc fx.Lifecycle, _ *cap.Bus, products *Products) {
+	lc.Append(fx.StartHook(func(ctx context.Context) error {
+		return products.Add(ctx, Product{ID: cap.NewID(), Name: "lamp"})
+	}))
 }

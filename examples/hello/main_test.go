@@ -85,7 +85,7 @@ func TestListingIsWrittenOnce(t *testing.T) {
 		if err := db.AutoMigrate(&Listing{}); err != nil {
 			t.Fatal(err)
 		}
-		bus := captest.NewWith(t, func(o *cap.Options) { o.Storage = store }, subscribe.To("product.added", Catalog{db}.Add))
+		bus := captest.NewWith(t, func(o *cap.Options) { o.Storage = store }, subscribe.To("product.added", NewCatalog(db).AddListing))
 		if err := bus.Publish(t.Context(), cap.NoTx, "product.added", Product{Name: "lamp"}); err != nil {
 			t.Fatal(err)
 		}
