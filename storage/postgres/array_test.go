@@ -10,7 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 )
 
-// This is the recipe in docs/repositories.md.
+// This is the recipe in docs/repositories-reference.md.
 func TestArrayThroughContextSQLDB(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
