@@ -141,12 +141,12 @@ func (d *Dashboard) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Referrer-Policy", "same-origin")
 	w.Header().Set("Cache-Control", "no-store")
-	hr = withOwnQuery(hr)
-	user, ok := d.authorize(w, hr)
+	own := withOwnQuery(hr)
+	user, ok := d.authorize(w, own)
 	if !ok {
 		return
 	}
-	r := &request{Request: hr, w: w, page: lastSegment(hr), user: user, lang: d.chooseLanguage(w, hr)}
+	r := &request{Request: own, w: w, page: lastSegment(own), user: user, lang: d.chooseLanguage(w, own)}
 	ctx, cancel := context.WithTimeout(hr.Context(), requestTimeout)
 	defer cancel()
 	if err := d.route(ctx, r); err != nil {

@@ -21,7 +21,12 @@ type coldStore struct {
 	roundTrip time.Duration
 }
 
-func (s coldStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+// newColdStore returns a pointer, so that a count in the background does not read roundTrip while a test changes it.
+func newColdStore(store *memstore.Store, roundTrip time.Duration) *coldStore {
+	return &coldStore{store, roundTrip}
+}
+
+func (s *coldStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 	if time.Sleep(s.roundTrip); len(f.IDs) == 0 {
 		time.Sleep(time.Second)
 		p.Limit = 2
@@ -29,14 +34,14 @@ func (s coldStore) List(ctx context.Context, f storage.Filter, p storage.Page) (
 	return s.Store.List(ctx, f, p)
 }
 
-func (s coldStore) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+func (s *coldStore) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if q.TimeLimit > 0 {
 		return storage.Counts{States: []storage.StateCount{{State: storage.StateRetrying, More: true}, {State: storage.StateFailed, More: true}}}, nil
 	}
 	return s.Store.Count(ctx, q)
 }
 
-func (s coldStore) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+func (s *coldStore) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	time.Sleep(time.Second)
 	return s.Store.CountBySubscription(ctx, q)
 }
@@ -47,7 +52,7 @@ func (s *site) failOnColdStore(roundTrip time.Duration) {
 	for range 4 {
 		s.publish(order{Error: "declined"})
 	}
-	s.configure(dashboard.Config{Storage: coldStore{s.store, roundTrip}})
+	s.configure(dashboard.Config{Storage: newColdStore(s.store, roundTrip)})
 }
 
 func TestPagesThatRunOutOfTimeLeadToTheRest(t *testing.T) {
@@ -106,7 +111,7 @@ func TestSearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
 		}
 		const search = "search?q=order+*+has+expired" // as the failures page shows it
 		s.get(search, old)
-		s.configure(dashboard.Config{Storage: coldStore{s.store, time.Millisecond}})
+		s.configure(dashboard.Config{Storage: newColdStore(s.store, time.Millisecond)})
 		s.get(s.find(s.get(search, "No match among the newest", "Searched back to", "data-continue"), "search?after="), old)
 		s.get(search+"&before=1999-01-01", "No messages match")
 		s.wantStatus(s.do("ops", "GET", search+"&from=yesterday"), http.StatusBadRequest, "an invalid time")
@@ -179,7 +184,7 @@ func TestDatabaseThatWasSlowAtFirstGetsTheTimeLimit(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		s.publish(order{Error: "declined"})
-		store := &coldStore{s.store, 15 * time.Millisecond}
+		store := newColdStore(s.store, 15*time.Millisecond)
 		s.configure(dashboard.Config{Storage: store})
 		s.get("", "Permanently failed messages: 1.")
 		store.roundTrip = time.Millisecond

@@ -77,7 +77,7 @@ func TestOverviewOfSeveralServicesSharesTheCountLimit(t *testing.T) {
 		for range 1200 {
 			must(s.T, s.bus.Publish(s.Context(), cap.NoTx, "later", 1, cap.WithDelay(time.Hour)))
 		}
-		slowCensus := faultstore.Wrap(s.store, faultstore.Hooks{CountBySubscription: coldStore{Store: s.store}.CountBySubscription})
+		slowCensus := faultstore.Wrap(s.store, faultstore.Hooks{CountBySubscription: newColdStore(s.store, 0).CountBySubscription})
 		cfg := dashboard.Config{Services: []dashboard.Service{{Name: "shop", Storage: slowCensus}}}
 		for i := range 9 {
 			cfg.Services = append(cfg.Services, dashboard.Service{Name: "idle" + strconv.Itoa(i), Storage: memstore.New(memstore.Config{})})

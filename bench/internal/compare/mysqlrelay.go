@@ -119,6 +119,7 @@ func (o mysqlOutbox) markAll(ctx context.Context, marks <-chan flight) error {
 		for _, id := range f.ids {
 			args = append(args, id[:])
 		}
+		//nolint:gosec // it adds only placeholders
 		if _, err := o.db.ExecContext(ctx, "UPDATE cap_published FORCE INDEX (by_id) SET status = 2, due_at = NULL, updated_at = ?, expires_at = ?"+
 			" WHERE id IN (?"+strings.Repeat(", ?", len(f.ids)-1)+")", args...); err != nil {
 			return err
