@@ -230,6 +230,37 @@ func TestTheHandlersOwnTimeGoesOn(t *testing.T) {
 	})
 }
 
+func TestErrorNamesTheTimeoutThatEndedTheTransaction(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		writes   bool
+		duration time.Duration
+		want     string
+	}{
+		"after the timeout":     {true, 2 * time.Second, "bad connection (handler took longer than 1s: context deadline exceeded)"},
+		"before the timeout":    {true, time.Millisecond, "bad connection"},
+		"without a transaction": {false, 2 * time.Second, "bad connection"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := running(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+					if c.writes {
+						write(ctx, t)
+					}
+					pause(c.duration)
+					return errors.New("bad connection")
+				}, subscribe.Timeout(time.Second)))
+				r.send("t", "1", `"m"`)
+				elapse(time.Minute)
+				if got := r.record().LastError; got != c.want {
+					t.Errorf("the stored error is %q, want %q", got, c.want)
+				}
+			})
+		})
+	}
+}
+
 // TestSelfBlockingHandlerEventuallyFails: one that holds, on SQLite, a transaction of
 // its own ran again every second forever, and no failure was reported.
 func TestSelfBlockingHandlerEventuallyFails(t *testing.T) {

@@ -50,7 +50,7 @@ func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
 	case noTx != nil && !a.inbox.slots.blocksItself(t.Row, noTx):
 		a.recordNoTx(ctx, t.Row, noTx)
 	default:
-		a.recordOutcome(ctx, stage, t.Row, withCause(a.ctx, err))
+		a.recordOutcome(ctx, stage, t.Row, a.explain(err))
 	}
 }
 
@@ -92,6 +92,17 @@ func (rt *Runner) isConflict(err error, inTx bool) bool {
 	}
 	isolator := rt.cfg.Isolator
 	return errors.Is(err, storage.ErrConflict) || isolator != nil && inTx && isolator.IsConflict(err)
+}
+
+// explain adds to err the time limit that has ended the attempt. Such a limit also rolls back the inbox
+// transaction. A statement can then fail with any error of the driver, such as a closed connection.
+func (a *attempt) explain(err error) error {
+	cause := context.Cause(a.ctx)
+	txTimedOut := errors.Is(cause, context.DeadlineExceeded) && a.inbox.begun()
+	if err != nil && txTimedOut && !errors.Is(err, cause) {
+		return fmt.Errorf("%w (%w)", err, cause)
+	}
+	return withCause(a.ctx, err)
 }
 
 // withCause names the limit that ended the context.
