@@ -17,12 +17,20 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 )
 
-// hold is long, so that even a slow machine can handle the messages of the requests.
+// hold is how long a request keeps its connection.
 const hold = 200 * time.Millisecond
 
 // keepsUp waits until count has caught up with the requests, while they continue.
+//
+// Unless the test has a fixed rate, the requests keep their connections longer after ten seconds, so that a
+// machine that is short of CPU catches up too. That does not help a bus whose statements wait in the pool's
+// queue, because those waits grow by the same factor.
 func (s *service) keepsUp(what string, count func() int64) {
+	begun := time.Now()
 	caughtUp := testwait.NewBudget(testwait.Timeout).Poll(func() bool {
+		if !s.fixedRate && time.Since(begun) > 10*time.Second {
+			s.extraHold.Store(int64(4 * hold))
+		}
 		published := s.published.Load()
 		return published >= 100 && count() >= published*9/10
 	})
@@ -33,13 +41,24 @@ func (s *service) keepsUp(what string, count func() int64) {
 
 func TestMessagesAreHandledDuringAPeak(t *testing.T) {
 	t.Parallel()
+	testHandlingDuringAPeak(t, false)
+}
+
+func TestTimedHandlersKeepTheRateOfAPeak(t *testing.T) { //nolint:paralleltest // it measures real time
+	testenv.Timed(t)
+	testHandlingDuringAPeak(t, true)
+}
+
+func testHandlingDuringAPeak(t *testing.T, fixedRate bool) {
+	t.Helper()
 	kinds := []string{"postgres"}
 	if testenv.IsFull() {
 		kinds = append(kinds, "pgx", "mariadb", "own", "own mariadb")
 	}
-	for name, requests := range map[string][]request{"gorm": {inGorm}, "JoinTx": {inJoinTx}, "both": {inGorm, inJoinTx}} { //nolint:paralleltest // each fills a pool
+	for name, requests := range map[string][]request{"gorm": {inGorm}, "JoinTx": {inJoinTx}, "both": {inGorm, inJoinTx}} {
 		t.Run(name, func(t *testing.T) {
 			each(t, func(s *service) {
+				s.fixedRate = fixedRate
 				s.start(s.record, 4)
 				stop := s.crowd(60, hold, requests...)
 				s.keepsUp("handled", s.handled.Load)
@@ -88,6 +107,7 @@ func TestOwnPoolKeepsReceivingAndWarns(t *testing.T) {
 func TestTimedBusyInstanceIsReady(t *testing.T) { //nolint:paralleltest // it measures real time
 	testenv.Timed(t)
 	each(t, func(s *service) {
+		s.fixedRate = true
 		s.start(s.record, 4)
 		stop := s.crowd(30, hold, inGorm)
 		s.keepsUp("handled", s.handled.Load)

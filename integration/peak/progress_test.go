@@ -138,6 +138,7 @@ func TestTimedStopAtAPeak(t *testing.T) { //nolint:paralleltest // it measures r
 	testenv.Timed(t)
 	each(t, func(s *service) {
 		s.start(s.record, 4)
+		s.fixedRate = true
 		s.crowd(300, hold, inGorm)
 		s.keepsUp("handled", s.handled.Load)
 		begun := time.Now()

@@ -45,6 +45,9 @@ type service struct {
 	bus   *cap.Bus
 
 	next, published, handled atomic.Int64
+
+	fixedRate bool         // see keepsUp
+	extraHold atomic.Int64 // nanoseconds that each request adds to its hold
 }
 
 // each runs a test on several kinds of pools, one after another.
@@ -146,7 +149,7 @@ func (s *service) crowd(clients int, hold time.Duration, kinds ...request) (stop
 					if stopped.Load() {
 						return context.Canceled
 					}
-					time.Sleep(hold)
+					time.Sleep(hold + time.Duration(s.extraHold.Load()))
 					return s.publish(ctx, tx)
 				})
 				if err == nil {
