@@ -3,15 +3,13 @@ package cap
 import (
 	"context"
 	"fmt"
-	"reflect"
-	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 )
 
 const (
@@ -28,19 +26,24 @@ type slotKey struct{ slots *txlimit.Slots }
 // connections, and then wait for one more to write with NoTx. leave may be called repeatedly.
 func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), err error) {
 	slots := txlimit.Of(b.opts.Storage)
-	if !slots.LimitsRequests() || b.hasSlot(ctx, slots) {
+	if !slots.LimitsRequests() {
 		return ctx, func() {}, nil
+	}
+	nested, unregister := slots.Register(txsession.GoroutineID())
+	if b.hasSlot(ctx, slots) {
+		return ctx, unregister, nil
 	}
 	b.slots.Store(slots)
 	ticket, entered := slots.TryEnter(txlimit.Request)
-	if !entered && hasDroppedTx(ctx) { // waiting for a second slot could deadlock
+	if !entered && nested { // waiting for a second slot could deadlock
 		callsite.Warn(ctx, &b.advice, nestedRequest)
-		return ctx, func() {}, nil
+		return ctx, unregister, nil
 	}
 	if !entered {
 		ticket, entered = slots.Enter(ctx, txlimit.Request)
 	}
 	if !entered {
+		unregister()
 		return ctx, nil, fmt.Errorf("wait for a database connection: %w", ctx.Err())
 	}
 	if ticket.Stalled {
@@ -56,6 +59,7 @@ func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), er
 	return context.WithValue(ctx, slotKey{slots}, held), func() {
 		stop()
 		free()
+		unregister()
 	}, nil
 }
 
@@ -70,24 +74,4 @@ func (b *Bus) hasSlot(ctx context.Context, slots *txlimit.Slots) bool {
 	}
 	owner := BusFromContext(ctx) // it is nil under a subscribe.Consumer without a bus
 	return owner == nil || txlimit.SamePool(b.opts.Storage, owner.opts.Storage)
-}
-
-// callInTx calls the function of JoinTx or InTx. Its frame in a stack shows that the goroutine has such a transaction.
-//
-//go:noinline
-func callInTx(ctx context.Context, tx Tx, fn func(context.Context, Tx) error) error {
-	return fn(ctx, tx)
-}
-
-// hasDroppedTx reports whether the goroutine is inside a JoinTx or InTx of which ctx knows nothing.
-func hasDroppedTx(ctx context.Context) bool {
-	if ctx.Value(ownTxKey{}) != nil || ctx.Value(outerTxKey{}) != nil {
-		return false
-	}
-	marker := reflect.ValueOf(callInTx).Pointer()
-	stack := callsite.Capture()
-	return slices.ContainsFunc(stack[:], func(pc uintptr) bool {
-		f := runtime.FuncForPC(pc)
-		return f != nil && f.Entry() == marker
-	})
 }

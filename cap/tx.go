@@ -113,7 +113,7 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 		ctx = carrier
 	}
 	inner := ctxtx.With(ContextWithTx(ctx, value), ctxtx.State{Tx: txForStatement, Escapes: &own.escapes})
-	if err := callInTx(context.WithValue(txsession.ContextOfTx(inner), ownTxKey{}, own), value, fn); err != nil {
+	if err := fn(context.WithValue(txsession.ContextOfTx(inner), ownTxKey{}, own), value); err != nil {
 		return err
 	}
 	if err = own.veto.Err(); err == nil {

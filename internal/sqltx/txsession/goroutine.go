@@ -24,9 +24,9 @@ func currentGoroutine() goroutine {
 	return goroutine{id: numberAfter(trace, "goroutine "), parent: numberAfter(trace, " in goroutine ")}
 }
 
-// currentID returns the id of currentGoroutine in a time that does not grow with the stack. It asks a new
+// GoroutineID returns the caller's id, or 0, in a time that does not grow with the stack. It asks a new
 // goroutine for its parent, and iter.Pull switches to one without the scheduler.
-func currentID() uint64 {
+func GoroutineID() uint64 {
 	next, stop := iter.Pull(func(yield func(uint64) bool) { yield(currentGoroutine().parent) })
 	defer stop()
 	id, _ := next()

@@ -99,8 +99,8 @@ func TestBothWaysReadTheSameGoroutineID(t *testing.T) {
 	t.Parallel()
 	runtime.LockOSThread() // iter.Pull has rules for such a goroutine
 	defer runtime.UnlockOSThread()
-	if got, want := currentID(), currentGoroutine().id; got != want || got == 0 {
-		t.Errorf("currentID returns %d in goroutine %d", got, want)
+	if got, want := GoroutineID(), currentGoroutine().id; got != want || got == 0 {
+		t.Errorf("GoroutineID returns %d in goroutine %d", got, want)
 	}
 }
 

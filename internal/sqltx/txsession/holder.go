@@ -148,7 +148,7 @@ func (h *holder) noteUser(r *request, locks bool) {
 	first := h.active.IsZero()
 	switch {
 	case !first && !locks && h.goroutine == h.beginner:
-	case r.caller == nil && currentID() == h.beginner: // the usual case needs no stack trace of the caller
+	case r.caller == nil && GoroutineID() == h.beginner: // the usual case needs no stack trace of the caller
 		h.goroutine = h.beginner
 	case locks, r.goroutine().id == h.beginner, first && r.goroutine().parent != h.beginner:
 		h.goroutine = r.goroutine().id

@@ -97,7 +97,7 @@ func (s *Session) usable(sp *savepoint) error {
 // Begin returns a savepoint, which is rolled back if cancelled is closed before it has ended.
 func (c Scope) Begin(ctx context.Context, level sql.IsolationLevel, cancelled <-chan struct{}) (Scope, error) {
 	nested := Scope{Tx: c.Tx}
-	caller := currentID()
+	caller := GoroutineID()
 	strict := level > sql.LevelReadCommitted || c.Rules.Syntax() == sqlkind.SQLite
 	err := c.Exclusive(ctx, func(s *Session) error {
 		if err := s.usable(c.sp); err != nil {
