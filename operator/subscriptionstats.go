@@ -61,7 +61,7 @@ func (s SubscriptionStats) FormatRate(count int64) string {
 
 const (
 	// The recent activity goes back until it has minRecentCalls, but at most maxRecent. It ends before an earlier
-	// minute that has so many alone, because that minute would hide that the handler has become slow.
+	// minute that has so many quick ones alone, because that minute would hide that the handler has become slow.
 	minRecentCalls, maxRecent = 20, 5 * time.Minute
 	// ordinaryBacklog is how much work a subscription can have waiting although it keeps up.
 	ordinaryBacklog = 5 * time.Second
@@ -134,7 +134,9 @@ func (s *SubscriptionStats) addActivity(rates metadata.Rates, end time.Time) {
 		s.Minutes = append(s.Minutes, activityOf(step, start, metadata.RatesStep))
 		s.Hour = activityOf(sum, start, length)
 		laterCalls := sum.Calls - step.Calls
-		if length == metadata.RatesStep || length <= maxRecent && max(laterCalls, step.Calls) < minRecentCalls {
+		quick := step.CallTime < time.Duration(step.Calls)*metadata.RatesStep // longer calls leave minutes in which none ends
+		outweighs := quick && step.Calls >= minRecentCalls
+		if length == metadata.RatesStep || length <= maxRecent && laterCalls < minRecentCalls && !outweighs {
 			s.Recent = s.Hour
 		}
 	}

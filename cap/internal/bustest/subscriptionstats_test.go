@@ -114,3 +114,26 @@ func TestABusyMinuteDoesNotHideThatAHandlerHasBecomeSlow(t *testing.T) {
 		}
 	})
 }
+
+func TestLongCallsThatEndTogetherHaveFiguresInEveryMinute(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		const duration = 90 * time.Second
+		long := func(context.Context, string) error {
+			time.Sleep(duration)
+			return nil
+		}
+		bus := s.start(nil, inShop("mail", long, subscribe.Concurrency(20), subscribe.Timeout(time.Hour)))
+		pass(time.Second)
+		s.publishNumbers(bus, 90)
+		pass(135 * time.Second)
+		for range 3 {
+			s.publishNumbers(bus, 1)
+			pass(time.Minute)
+			if mail := s.figures()[0]; mail.Recent.MeanDuration != duration || mail.Growing {
+				t.Errorf("mail has %+v, and is growing: %t", mail.Recent, mail.Growing)
+			}
+		}
+		pass(2 * duration)
+	})
+}
