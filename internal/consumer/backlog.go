@@ -30,6 +30,8 @@ type backlog struct {
 	// allowance is how many rows may be added before the next count. It is at most a tenth
 	// of the limit, because other instances add rows too.
 	allowance atomic.Int64
+	// counted is the result of the last count.
+	counted atomic.Int64
 }
 
 // waitBacklog blocks while the records would add to a full backlog. It reports false
@@ -87,7 +89,7 @@ func (rt *route) limitsBacklog() bool {
 // backlogFull enforces Sharing.MaxBacklog. It shows as a stall if no row is finished meanwhile.
 func (rt *route) backlogFull(ctx context.Context, b *backlog) bool {
 	limit := rt.group.c.sharing.MaxBacklog
-	err := rt.checkBacklog(ctx, b, limit)
+	err := rt.checkBacklog(ctx, b, limit, limit)
 	if errors.Is(err, errBacklogFull) {
 		rt.group.warnOfLimit(ctx, fmt.Sprintf("subscription %s has reached MaxInboxBacklog (%d); give it subscribe.OwnWorkers, or raise the limit", rt.Name, limit))
 		rt.draining.Record(fmt.Errorf("%w (MaxInboxBacklog, %d) and no message is finished, so the group receives nothing; "+
@@ -133,7 +135,7 @@ func (rt *route) keyedRowLeaves() {
 }
 
 // orderedBacklogFull enforces Sharing.MaxOrderedBacklog. One blocked key then stops the whole
-// group, which shows as a stall.
+// group, which shows as a stall. A backlog that some instance is reducing, as after a pause, does not.
 func (rt *route) orderedBacklogFull(ctx context.Context) bool {
 	g, limit := rt.group, rt.group.c.sharing.MaxOrderedBacklog
 	if limit < 0 || rt.paused.Load() || rt.orderedBacklog.allowance.Load() > 0 {
@@ -141,13 +143,20 @@ func (rt *route) orderedBacklogFull(ctx context.Context) bool {
 	}
 	stage := g.c.cfg.Renewer.Progress().Stage("receiving for subscription " + rt.Name + " of group " + g.name)
 	begun := time.Now()
-	err := rt.checkBacklog(ctx, &rt.orderedBacklog, limit)
+	before := rt.orderedBacklog.counted.Load()
+	countUpTo := max(limit, 2*int(before)) // a count that stops at the limit cannot show progress above it
+	err := rt.checkBacklog(ctx, &rt.orderedBacklog, limit, countUpTo)
 	switch {
 	case err == nil:
 		stage.Record(nil, 0)
 	case errors.Is(err, errBacklogFull):
 		rest := 9 * time.Since(begun) // counting uses at most a tenth of the time
-		stage.Record(fmt.Errorf("%w (MaxOrderedBacklog, %d); repair the messages that block their keys, or raise the limit", err, limit), rest+backlogRecheck)
+		if rt.orderedBacklog.counted.Load() != before {
+			stage.Record(nil, 0)
+		} else {
+			stage.Record(fmt.Errorf("%w (MaxOrderedBacklog, %d); repair the messages that block their keys, or raise the limit", err, limit), rest+backlogRecheck)
+		}
+		g.warnOfLimit(ctx, fmt.Sprintf("subscription %s has reached MaxOrderedBacklog (%d); it continues when the backlog is below that limit", rt.Name, limit))
 		g.c.cfg.Log.Warn(ctx, "MaxOrderedBacklog reached; receiving paused", g.name, slog.String("group", g.name), slog.String("subscriber", rt.Name))
 		backoff.Sleep(ctx, rest)
 	}
@@ -155,7 +164,7 @@ func (rt *route) orderedBacklogFull(ctx context.Context) bool {
 }
 
 // checkBacklog counts a backlog if its allowance is used up. It returns nil if rows may be added.
-func (rt *route) checkBacklog(ctx context.Context, b *backlog, limit int) error {
+func (rt *route) checkBacklog(ctx context.Context, b *backlog, limit, countUpTo int) error {
 	if b.allowance.Load() > 0 {
 		return nil
 	}
@@ -166,7 +175,7 @@ func (rt *route) checkBacklog(ctx context.Context, b *backlog, limit int) error 
 	}
 	count, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
-	n, err := lease.Backlog(count, storage.BacklogQuery{Group: g.name, Subscriber: rt.Name, Keyed: b != &rt.unkeyedBacklog, Limit: limit})
+	n, err := lease.Backlog(count, storage.BacklogQuery{Group: g.name, Subscriber: rt.Name, Keyed: b != &rt.unkeyedBacklog, Limit: countUpTo})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -175,6 +184,7 @@ func (rt *route) checkBacklog(ctx context.Context, b *backlog, limit int) error 
 		g.c.cfg.Log.Warn(ctx, "counting the inbox backlog failed; receiving paused", g.name, slog.String("group", g.name), slog.Any("err", err))
 		return err
 	}
+	b.counted.Store(int64(n))
 	if b.allowance.Store(int64(min(limit-n, limit/10))); n >= limit {
 		return errBacklogFull
 	}

@@ -138,7 +138,7 @@ func (m *Monitor) readWaiting(ctx context.Context) (w waiting, err error) {
 	if w.inbox, err = ins.Waiting(ctx, storage.Inbox, m.Options.Version, countLimit); err != nil {
 		return waiting{}, err
 	}
-	w.atLimit = overdue.Correct(ctx, m.Options.Storage, m.Options.Version, w.inbox)
+	w.atLimit = overdue.Correct(ctx, m.Options.Storage, m.Options.Version, w.inbox, m.stillPaused()...)
 	for _, in := range w.inbox {
 		if e := m.Running(); e != nil && in.Overdue >= m.Options.StallTimeout && e.Consumer.AtLimit(ctx, in.Group) {
 			w.atLimit = append(w.atLimit, in.Group)

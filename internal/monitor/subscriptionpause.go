@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/overdue"
 	"github.com/capbus/gocap/operator"
 )
 
@@ -52,6 +53,16 @@ func (r *Reporter) pausedSubscriptions() (ids []operator.SubscriptionID) {
 		}
 	}
 	return ids
+}
+
+// stillPaused returns the subscriptions that this instance has paused. It notices a resume only after a few seconds.
+func (m *Monitor) stillPaused() (paused []overdue.Subscription) {
+	if e := m.Running(); e != nil {
+		for _, id := range e.reporter.pausedSubscriptions() {
+			paused = append(paused, overdue.Subscription(id))
+		}
+	}
+	return paused
 }
 
 // addSubscriptions adds the subscriptions' states, and a note for each pause so that none goes unnoticed.

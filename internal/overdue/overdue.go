@@ -31,8 +31,10 @@ type attempt struct {
 // a handler. A running message is not late, and the time for which it has run does not count for the
 // other messages of its subscription, which may be in its batch or behind it. After an error, a
 // backlog stays as it is.
-func Correct(ctx context.Context, store storage.Storage, version string, backlogs []storage.Waiting) (busy []string) {
-	paused := leaveOutPaused(ctx, store, version, backlogs)
+//
+// Paused subscriptions are left out. stillPaused adds those of an instance that may not have noticed a resume yet.
+func Correct(ctx context.Context, store storage.Storage, version string, backlogs []storage.Waiting, stillPaused ...Subscription) (busy []string) {
+	paused := leaveOutPaused(ctx, store, version, backlogs, stillPaused)
 	op, ok := storage.As[storage.Operator](store)
 	if !ok || !slices.ContainsFunc(backlogs, func(w storage.Waiting) bool { return w.Overdue >= metadata.SyncInterval }) {
 		return nil
@@ -54,7 +56,7 @@ func Correct(ctx context.Context, store storage.Storage, version string, backlog
 	return busy
 }
 
-func lateness(ctx context.Context, op storage.Operator, version string, w storage.Waiting, running []attempt, paused []subscription) (late time.Duration) {
+func lateness(ctx context.Context, op storage.Operator, version string, w storage.Waiting, running []attempt, paused []Subscription) (late time.Duration) {
 	var longest time.Duration
 	excused, rows, keys := map[string]time.Duration{}, map[string]bool{}, map[[2]string]bool{}
 	for _, a := range running {
@@ -69,7 +71,7 @@ func lateness(ctx context.Context, op storage.Operator, version string, w storag
 			return w.Overdue
 		}
 		for _, r := range l.Rows {
-			if slices.Contains(paused, subscription{r.Group, r.Subscriber}) {
+			if slices.Contains(paused, Subscription{r.Group, r.Subscriber}) {
 				continue
 			}
 			key := [2]string{r.Subscriber, r.Key}

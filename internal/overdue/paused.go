@@ -8,20 +8,21 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// subscription is the part of operator.SubscriptionPause that is needed here.
-type subscription struct {
+// Subscription is the part of operator.SubscriptionPause that is needed here.
+type Subscription struct {
 	Group      string `json:"group"`
 	Subscriber string `json:"subscriber"`
 }
 
 // leaveOutPaused describes each group that has a paused subscription by its other subscriptions, and returns
 // the paused ones. It reads nothing unless a message is overdue.
-func leaveOutPaused(ctx context.Context, store storage.Storage, version string, backlogs []storage.Waiting) []subscription {
+func leaveOutPaused(ctx context.Context, store storage.Storage, version string, backlogs []storage.Waiting, stillPaused []Subscription) []Subscription {
 	inspector, ok := storage.As[storage.SubscriptionInspector](store)
 	if !ok || !slices.ContainsFunc(backlogs, func(w storage.Waiting) bool { return w.Overdue > 0 }) {
 		return nil
 	}
-	paused, _ := metadata.Open[subscription](store, metadata.SubscriptionPauses).All(ctx)
+	paused, _ := metadata.Open[Subscription](store, metadata.SubscriptionPauses).All(ctx)
+	paused = append(paused, stillPaused...)
 	if len(paused) == 0 {
 		return nil
 	}
@@ -30,13 +31,13 @@ func leaveOutPaused(ctx context.Context, store storage.Storage, version string, 
 		return paused
 	}
 	for i, w := range backlogs {
-		if !slices.ContainsFunc(paused, func(p subscription) bool { return p.Group == w.Group }) {
+		if !slices.ContainsFunc(paused, func(p Subscription) bool { return p.Group == w.Group }) {
 			continue
 		}
 		var worst storage.SubscriptionWaiting
 		for _, s := range all {
 			worse := s.Overdue > worst.Overdue || s.Overdue == worst.Overdue && s.Age > worst.Age
-			if worse && s.Group == w.Group && !slices.Contains(paused, subscription{s.Group, s.Subscriber}) {
+			if worse && s.Group == w.Group && !slices.Contains(paused, Subscription{s.Group, s.Subscriber}) {
 				worst = s
 			}
 		}
