@@ -55,14 +55,15 @@ func startIncident(t *testing.T) *incident {
 		}, subscribe.Name("mail"), subscribe.Concurrency(1), subscribe.Timeout(time.Hour))))
 
 	rates := metadata.Rates{}
+	now := time.Now()
 	for minute := -55; minute < 15; minute++ { // the minutes ahead pass while the test runs
 		w := metadata.Work{Arrived: 400, Succeeded: 400, Calls: 400, CallTime: 8 * time.Second}
 		if minute > -20 {
 			w = metadata.Work{Arrived: 200, Succeeded: 600, FailedAttempts: 30, Calls: 630, CallTime: 630 * 800 * time.Millisecond}
 		}
-		rates.Add(time.Now().Add(time.Duration(minute)*time.Minute), metadata.Workload{"g": {"mail": w}})
+		rates.Add(now.Add(time.Duration(minute)*time.Minute), metadata.Workload{"g": {"mail": w}})
 	}
-	harness.Must(t, rates.Flush(t.Context(), in.store, "another instance", time.Now().Add(16*time.Minute)))
+	harness.Must(t, rates.Flush(t.Context(), in.store, "another instance", now.Add(16*time.Minute)))
 
 	base, _ := serve(t, dashboard.Config{Storage: faultstore.Wrap(in.store, faultstore.Hooks{List: in.list})})
 	in.tab = openBrowser(t, base)
