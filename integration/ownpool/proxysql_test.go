@@ -178,6 +178,23 @@ func TestIgnoredDeadlockSendsNoPhantomBehindProxySQL(t *testing.T) {
 	})
 }
 
+func TestPublishWithoutAutocommitBehindProxySQL(t *testing.T) {
+	t.Parallel()
+	behindProxySQL(t, func(t *testing.T, p *proxied) {
+		t.Helper()
+		db := p.store.DB().WithContext(t.Context())
+		if !harness.Mentions(harness.Strings(t, db, "SELECT VERSION()"), "MariaDB") {
+			t.Skip("MySQL needs SET TRANSACTION to check such a session")
+		}
+		bus := harness.NewBus(t, p.store, newQueue())
+		tx := db.Begin()
+		exec(t, tx, "SET autocommit = 0")
+		harness.Must(t, bus.Publish(t.Context(), tx, "order", 1))
+		harness.Must(t, tx.Commit().Error)
+		wantRows(t, db, "cap_published", 1)
+	})
+}
+
 func TestRoundTripsOfARequest(t *testing.T) {
 	t.Parallel()
 	behindProxySQL(t, func(t *testing.T, p *proxied) {

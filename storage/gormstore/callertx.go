@@ -7,7 +7,6 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
-	"github.com/capbus/gocap/storage/internal/gormctx"
 )
 
 // base gives the common part of any writer that Bind returns.
@@ -59,14 +58,12 @@ func (s *Store) inCallersTx(ctx context.Context, tx any, wrap func(error) error,
 	}))
 }
 
-// tellDialectOfPools is needed because a caller's transaction may be from a pool with other session settings.
-func (s *Store) tellDialectOfPools() {
+// letDialectUnwrap is needed because the session of a caller's transaction may have other settings than the store's.
+func (s *Store) letDialectUnwrap() {
 	if d, ok := s.d.(dialect.TxProber); ok {
-		d.UsePools(s.sqlDB, func(tx storage.Execer) *sql.DB {
-			if std, ok := sessionKey(tx).(*sql.Tx); ok {
-				return gormctx.PoolOf(std)
-			}
-			return nil
+		d.UnwrapWith(func(tx storage.Execer) *sql.Tx {
+			std, _ := sessionKey(tx).(*sql.Tx)
+			return std
 		})
 	}
 }

@@ -197,7 +197,7 @@ func (s *Store) usePool() error {
 	if ctxtx.FollowsContext(s.sqlDB) {
 		return errContextPool
 	}
-	s.tellDialectOfPools()
+	s.letDialectUnwrap()
 	if p, ok := pool.(ReadPooler); ok {
 		s.reader = p.ReadPool()
 	}

@@ -138,6 +138,12 @@ func TestRowCountReachesProceduresAndTextsOfSeveralStatements(t *testing.T) {
 // A server can turn the error of a statement into a warning.
 func TestGuardNoticesADeadlockWithoutAnError(t *testing.T) {
 	t.Parallel()
+	guardNoticesDeadlocks(t, "SET autocommit = 1")
+	guardNoticesDeadlocks(t, "SET autocommit = 0")
+}
+
+func guardNoticesDeadlocks(t *testing.T, setting string) {
+	t.Helper()
 	s := open(t, dsn(t, newDatabase(t, "")))
 	business(t, s)
 	sqltest.Exec(t, s, "CREATE FUNCTION tolerant() RETURNS INT DETERMINISTIC BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END;"+
@@ -150,13 +156,14 @@ func TestGuardNoticesADeadlockWithoutAnError(t *testing.T) {
 		victim := beginAt(t, s, sql.LevelReadCommitted)
 		winner := beginAt(t, s, sql.LevelReadCommitted) // it changes more rows
 		must(t, errorOf(winner.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id > 1")))
+		must(t, errorOf(victim.ExecContext(t.Context(), setting)))
 		must(t, errorOf(victim.ExecContext(t.Context(), mysqltx.Guard)))
 		must(t, errorOf(victim.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
 		result := make(chan error, 1)
 		go func() { result <- errorOf(victim.ExecContext(t.Context(), statement)) }()
 		must(t, errorOf(winner.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
 		if err := <-result; errorOf(victim.ExecContext(t.Context(), mysqltx.CheckGuard)) == nil {
-			t.Errorf("the guard has missed the deadlock of %s, which returned %v", statement, err)
+			t.Errorf("after %s, the guard has missed the deadlock of %s, which returned %v", setting, statement, err)
 		}
 		must(t, errors.Join(victim.Rollback(), winner.Rollback()))
 	}

@@ -20,6 +20,7 @@ func TestOnMySQL(t *testing.T) {
 		"TestSkippedChecksAgreeWithTheServer", "TestDeadlockInRowsRefusesAPublish", "TestDeferredGuardKeepsRowCount",
 		"TestDeadlockOnAnotherPoolWithoutAutocommit", "TestPublishInATransactionThatPreparesEverything", "TestPublishSurvivesTheLossOfItsSavepoint",
 		"TestRowCountReachesProceduresAndTextsOfSeveralStatements", "TestGuardNoticesADeadlockWithoutAnError",
+		"TestDeadlockInASessionWithoutAutocommit", "TestPublishInASessionWithoutAutocommit", "TestAutocommitIsReadFromTheDriver",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
 }
 

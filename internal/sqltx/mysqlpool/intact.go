@@ -63,7 +63,7 @@ func (c *conn) intercept(ctx context.Context, query string) (handled bool, err e
 	return false, nil
 }
 
-// probe fails unless a transaction is open.
+// probe fails unless a transaction is open or autocommit is off.
 func (c *conn) probe(ctx context.Context) error {
 	if c.state.open && !c.state.reading {
 		return nil
@@ -87,8 +87,12 @@ func (c *conn) beforeStatement(ctx context.Context, query string) error {
 	if !keeps || sqlkind.HidesErrors(query) {
 		c.state.open = false
 	}
+	if !c.state.guardDeferred {
+		return nil
+	}
 	needsGuard := !keeps || sqlkind.NamesSavepoint(query) && !strings.Contains(query, mysqltx.Nested)
-	if !needsGuard || !c.state.guardDeferred {
+	// Without autocommit, any statement can begin a transaction.
+	if !needsGuard && mysqltx.ConnReportsAutocommit(c.driverConn) {
 		return nil
 	}
 	_, err := c.send(ctx, mysqltx.Guard, nil)

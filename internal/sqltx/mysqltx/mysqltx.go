@@ -7,7 +7,7 @@ const Guard = "SAVEPOINT cap_inbox"
 // CheckGuard fails if that transaction has ended.
 const CheckGuard = "RELEASE " + Guard
 
-// Probe and then CheckProbe fail unless some transaction is open.
+// Probe and then CheckProbe fail unless some transaction is open or autocommit is off.
 const (
 	Probe      = "SAVEPOINT cap_probe"
 	CheckProbe = "RELEASE " + Probe

@@ -339,9 +339,9 @@ type DuplicateAvoider interface {
 
 // TxProber is a dialect whose CheckTx may leave the check to the store's next statement.
 type TxProber interface {
-	// UsePools is called before any statement, with the store's pool and a function that finds that of a
-	// transaction. A pool is nil if a wrapper hides it.
-	UsePools(own *sql.DB, poolOf func(storage.Execer) *sql.DB)
+	// UnwrapWith is called before any statement, with a function that finds the *sql.Tx of a transaction.
+	// That function returns nil if a wrapper hides it.
+	UnwrapWith(unwrap func(storage.Execer) *sql.Tx)
 	// ProbeTx is CheckTx, but never leaves the check to a later statement.
 	ProbeTx(ctx context.Context, tx storage.Execer) error
 }

@@ -4,41 +4,37 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/capbus/gocap/internal/sqltx/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 var _ dialect.TxProber = (*mysql)(nil)
 
-// poolAutocommit is the setting of one pool's sessions.
-type poolAutocommit struct {
-	pool *sql.DB
-	on   bool
+// UnwrapWith implements dialect.TxProber.
+func (d *mysql) UnwrapWith(unwrap func(storage.Execer) *sql.Tx) { d.unwrap = unwrap }
+
+// reportsAutocommit costs no round trip. It returns false if the setting is off or unknown.
+func (d *mysql) reportsAutocommit(ctx context.Context, tx storage.Execer) bool {
+	std := d.unwrap(tx)
+	return std != nil && mysqltx.TxReportsAutocommit(ctx, std)
 }
 
-// UsePools implements dialect.TxProber.
-func (d *mysql) UsePools(own *sql.DB, poolOf func(storage.Execer) *sql.DB) {
-	d.pool = own
-	d.poolOf = poolOf
-}
-
-// hasAutocommit remembers the setting of the store's pool and of the pool that it has last asked. It asks each time
-// if a wrapper hides the pool. The answer is an overflow, because tx may be unable to return rows.
+// hasAutocommit remembers nothing, because a session can change the setting at any time.
 func (d *mysql) hasAutocommit(ctx context.Context, tx storage.Execer) (bool, error) {
-	pool := d.poolOf(tx)
-	if s := d.server.Load(); s != nil && pool != nil && pool == d.pool {
-		return s.autocommit, nil
+	if d.reportsAutocommit(ctx, tx) {
+		return true, nil
 	}
-	if last := d.autocommit.Load(); last != nil && last.pool == pool {
-		return last.on, nil
+	off, err := holds(ctx, tx, "@@autocommit = 0")
+	return !off, err
+}
+
+// checkWithoutAutocommit does the work of inTransaction in a MariaDB session without autocommit, where the
+// insert would itself begin a transaction. Such a session may continue after its own COMMIT, so the check fails
+// only after an error. It skips a transaction without a *sql.Tx, which may not have sent BEGIN.
+func (d *mysql) checkWithoutAutocommit(ctx context.Context, tx storage.Execer) error {
+	if d.unwrap(tx) == nil || d.reportsAutocommit(ctx, tx) {
+		return nil
 	}
-	_, err := tx.ExecContext(ctx, "SELECT ~0 + (@@autocommit = 0)")
-	if number, _, _ := mysqlError(err); err != nil && number != mysqlOutOfRange {
-		return false, err
-	}
-	on := err == nil
-	if pool != nil {
-		d.autocommit.Store(&poolAutocommit{pool, on})
-	}
-	return on, nil
+	return endedIf(ctx, tx, "@@in_transaction = 0 AND @@error_count > 0")
 }

@@ -27,14 +27,12 @@ const mysqlNow = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 type mysql struct {
 	schema, prefix string // as configured
 
-	pool   *sql.DB // see UsePools
-	poolOf func(storage.Execer) *sql.DB
+	unwrap func(storage.Execer) *sql.Tx // see UnwrapWith
 
 	tables           atomic.Pointer[dialect.Tables]
-	server           atomic.Pointer[mysqlServer]    // nil: not asked yet
-	hasInTransaction atomic.Pointer[bool]           // nil: not asked yet; see inTransaction
-	autocommit       atomic.Pointer[poolAutocommit] // nil: not asked yet; see hasAutocommit
-	foundRows        atomic.Pointer[bool]           // nil: not tried yet; see countsExactly
+	server           atomic.Pointer[mysqlServer] // nil: not asked yet
+	hasInTransaction atomic.Pointer[bool]        // nil: not asked yet; see inTransaction
+	foundRows        atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
 }
 
 // New returns the dialect for the given tables.
@@ -94,7 +92,7 @@ func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 		d.hasInTransaction.Store(new(err == nil))
 	}
 	if *d.hasInTransaction.Load() {
-		return nil
+		return d.checkWithoutAutocommit(ctx, tx)
 	}
 	return d.ProbeTx(ctx, tx)
 }

@@ -63,12 +63,10 @@ func (d *mysql) PrepareReuse(ctx context.Context, tx storage.Execer, rec *storag
 // The placeholder is finished and expired. If it stays after an error, it is purged and never sent.
 func (d *mysql) leavePlaceholder(ctx context.Context, tx storage.Execer, id storage.ID, version string) (int64, error) {
 	// Without autocommit, the insert would begin a new transaction, and hide the end of the old one from CheckTx.
-	autocommit, err := d.hasAutocommit(ctx, tx)
-	if err == nil && !autocommit {
-		err = probeWithoutSavepoint(ctx, tx)
-	}
-	if err != nil {
-		return 0, err
+	if !d.reportsAutocommit(ctx, tx) {
+		if err := d.CheckTx(ctx, tx); err != nil {
+			return 0, err
+		}
 	}
 	inserted, err := dialect.SQL("INSERT INTO "+d.Tables().Published+" (id, version, name, status, added_at, updated_at, expires_at, size, headers, body)"+
 		" VALUES (?, ?, ?, ?, 1, 1, 1, 0, '', '')", id[:], []byte(version), []byte(placeholderTopic), int64(storage.Succeeded)).Exec(ctx, tx)

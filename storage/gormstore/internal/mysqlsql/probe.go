@@ -12,31 +12,35 @@ var errEndedByServer = fmt.Errorf("%w: the server has ended it, for a deadlock p
 
 // ProbeTx implements dialect.TxProber. Outside a transaction, a session with autocommit forgets a savepoint at once.
 func (d *mysql) ProbeTx(ctx context.Context, tx storage.Execer) error {
-	autocommit, err := d.hasAutocommit(ctx, tx)
-	if err != nil {
-		return err
-	}
-	if !autocommit {
-		return probeWithoutSavepoint(ctx, tx)
-	}
-	if _, err = tx.ExecContext(ctx, mysqltx.Probe); err == nil {
+	_, err := tx.ExecContext(ctx, mysqltx.Probe)
+	if err == nil {
 		_, err = tx.ExecContext(ctx, mysqltx.CheckProbe)
 	}
 	switch number, _, _ := mysqlError(err); number {
 	case mysqlCannotPrepare: // a wrapper prepares every statement
-		return probeWithoutSavepoint(ctx, tx)
+		return d.probeWithoutSavepoint(ctx, tx)
 	case mysqlNoSavepoint: // another goroutine may have released it
-		if probeWithoutSavepoint(ctx, tx) != nil {
+		if d.probeWithoutSavepoint(ctx, tx) != nil {
 			return errEndedByServer
 		}
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	// The setting is read last, because the reply to a failed procedure does not report that it has changed.
+	if autocommit, err := d.hasAutocommit(ctx, tx); err != nil || autocommit {
+		return err
+	}
+	return d.probeWithoutSavepoint(ctx, tx)
 }
 
-// probeWithoutSavepoint sends a statement that the server refuses in a transaction. It is only a fallback,
-// because proxies answer it themselves, and every transaction then seems to have ended.
-func probeWithoutSavepoint(ctx context.Context, tx storage.Execer) error {
+// probeWithoutSavepoint sends MySQL a statement that it refuses in a transaction. It is only a fallback,
+// because proxies answer that statement themselves, and every transaction then seems to have ended.
+func (d *mysql) probeWithoutSavepoint(ctx context.Context, tx storage.Execer) error {
+	if has := d.hasInTransaction.Load(); has != nil && *has {
+		return endedIf(ctx, tx, "@@in_transaction = 0")
+	}
 	_, err := tx.ExecContext(ctx, "SET TRANSACTION READ WRITE")
 	if err == nil {
 		return errEndedByServer
@@ -45,4 +49,22 @@ func probeWithoutSavepoint(ctx context.Context, tx storage.Execer) error {
 		return nil
 	}
 	return err
+}
+
+func endedIf(ctx context.Context, tx storage.Execer, condition string) error {
+	ended, err := holds(ctx, tx, condition)
+	if ended {
+		return errEndedByServer
+	}
+	return err
+}
+
+// holds evaluates a condition in the session of tx. The answer is an overflow, because tx may be unable to
+// return rows. The LIMIT overrides the session's sql_select_limit.
+func holds(ctx context.Context, tx storage.Execer, condition string) (bool, error) {
+	_, err := tx.ExecContext(ctx, "SELECT ~0 + ("+condition+") LIMIT 1")
+	if number, _, _ := mysqlError(err); number == mysqlOutOfRange {
+		return true, nil
+	}
+	return false, err
 }

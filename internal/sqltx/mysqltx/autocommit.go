@@ -1,0 +1,76 @@
+package mysqltx
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"reflect"
+)
+
+// The server reports autocommit in the status flags of each successful reply. github.com/go-sql-driver/mysql keeps
+// those flags but does not export them, so this file reads them by reflection, to save a round trip for each publish.
+// If a field is missing, the answer is false, and callers take a slower path that is right for any session.
+
+const (
+	statusAutocommit = 0x0002 // SERVER_STATUS_AUTOCOMMIT
+	maxWrappers      = 8      // ends the search in wrappers that refer to each other
+)
+
+// ConnReportsAutocommit reports whether autocommit is known to have been on at the connection's last
+// successful statement. The caller must have exclusive use of the connection.
+func ConnReportsAutocommit(conn driver.Conn) bool { return reportsAutocommit(reflect.ValueOf(conn)) }
+
+// TxReportsAutocommit is ConnReportsAutocommit for the connection of tx, which other goroutines may use.
+func TxReportsAutocommit(ctx context.Context, tx *sql.Tx) bool {
+	reader := statusReader{tx: tx}
+	_, err := tx.ExecContext(ctx, "DO ?", &reader)
+	return errors.Is(err, errStatusRead) && reader.autocommit
+}
+
+var errStatusRead = errors.New("mysqltx: the statement only reads the connection's status, and is not sent")
+
+// statusReader is an argument because database/sql converts arguments while it holds the connection's lock.
+type statusReader struct {
+	tx         *sql.Tx
+	autocommit bool
+}
+
+// Value implements driver.Valuer. Its error keeps the statement from being sent.
+func (r *statusReader) Value() (driver.Value, error) {
+	r.autocommit = reportsAutocommit(reflect.ValueOf(r.tx).Elem().FieldByName("dc"))
+	return nil, errStatusRead
+}
+
+// reportsAutocommit looks through wrappers, such as those of tracing libraries.
+func reportsAutocommit(conn reflect.Value) bool {
+	for range maxWrappers {
+		for conn.Kind() == reflect.Pointer || conn.Kind() == reflect.Interface {
+			conn = conn.Elem()
+		}
+		if conn.Kind() != reflect.Struct {
+			return false
+		}
+		if conn.Type().PkgPath() == "github.com/go-sql-driver/mysql" {
+			status := conn.FieldByName("status")
+			return status.CanUint() && status.Uint()&statusAutocommit != 0
+		}
+		conn = wrappedConn(conn)
+	}
+	return false
+}
+
+// wrappedConn returns the only connection among the fields of a struct, or the zero Value.
+func wrappedConn(wrapper reflect.Value) (conn reflect.Value) {
+	for i := range wrapper.NumField() {
+		field := wrapper.Field(i)
+		if !field.Type().Implements(reflect.TypeFor[driver.Conn]()) {
+			continue
+		}
+		if conn.IsValid() {
+			return reflect.Value{}
+		}
+		conn = field
+	}
+	return conn
+}
