@@ -30,10 +30,12 @@ func compareChecks(t *testing.T, params string, scripts uint64) {
 	elsewhere := newDatabase(t, "") // with a procedure in its own database, the pool would not defer the guard
 	harmless := elsewhere + ".harmless()"
 	restarts := elsewhere + ".restarts()"
-	sqltest.Exec(t, s, "CREATE PROCEDURE "+harmless+" DO 1", "CREATE PROCEDURE "+restarts+" START TRANSACTION")
+	must(t, errorOf(plain.ExecContext(t.Context(), "CREATE PROCEDURE "+harmless+" DO 1")))
+	must(t, errorOf(plain.ExecContext(t.Context(), "CREATE PROCEDURE "+restarts+" START TRANSACTION")))
 	endings := []string{
 		"COMMIT", "ROLLBACK", "BEGIN", "COMMIT AND CHAIN", "CALL " + restarts, "DROP TABLE IF EXISTS absent", "DROP TABLE absent",
 		"/*! BEGIN */", "SELECT 1; BEGIN", "/*!50000 CREATE TABLE IF NOT EXISTS business */ SELECT 1 AS id",
+		"SELECT ';'; COMMIT", "SELECT /*! 1 */; COMMIT", `SELECT '\''; COMMIT`, "SET @a = 1 /*! , autocommit = 0 */", "SET autocommit = 1",
 	}
 	others := []string{"UPDATE business SET v = v + 1", "INSERT INTO business VALUES (1, 0)", "SELECT 1", "SET @a = 1", "CALL " + harmless, "CALL " + harmless}
 	for _, savepoint := range []string{mysqltx.Nested + "1", mysqltx.Nested + "1", mysqltx.Nested + "2", "SAVEPOINT mine"} {
@@ -68,6 +70,8 @@ func failingSteps(t *testing.T, pool *sql.DB, script []string) (failed []int) {
 			failed = append(failed, i)
 		}
 	}
+	must(t, errorOf(tx.ExecContext(t.Context(), "ROLLBACK")))
+	must(t, errorOf(tx.ExecContext(t.Context(), "SET autocommit = 1"))) // for the next script
 	must(t, tx.Rollback())
 	return failed
 }
@@ -114,14 +118,18 @@ func TestDeadlockInRowsRefusesAPublish(t *testing.T) {
 
 func TestRowCountReachesProceduresAndTextsOfSeveralStatements(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ params, setup, read string }{
-		{"multiStatements=true", "DO 1", "SET @n = ROW_COUNT(); DO 1"},
-		{"multiStatements=false", "CREATE PROCEDURE audit(n INT) SET @n = n", "CALL audit(ROW_COUNT())"},
-		{"multiStatements=false", "CREATE PROCEDURE audit() SET @n = ROW_COUNT()", "CALL audit()"},
+	for _, c := range []struct{ params, before, after, read string }{
+		{"multiStatements=true", "DO 1", "DO 1", "SET @n = ROW_COUNT(); DO 1"},
+		{"multiStatements=false", "CREATE PROCEDURE audit(n INT) SET @n = n", "DO 1", "CALL audit(ROW_COUNT())"},
+		{"multiStatements=false", "CREATE PROCEDURE audit() SET @n = ROW_COUNT()", "DO 1", "CALL audit()"},
+		{"multiStatements=false", "DO 1", "CREATE PROCEDURE audit() SET @n = ROW_COUNT()", "CALL audit()"},
+		{"multiStatements=false", "DO 1", "DO 1", "SELECT ROW_COUNT(), 'a;b' INTO @n, @text"},
+		{"multiStatements=false", "DO 1", "DO 1", "SELECT /*! STRAIGHT_JOIN */ ROW_COUNT() INTO @n"},
 	} {
 		address := dsn(t, newDatabase(t, ""), c.params)
-		must(t, errorOf(adminOf(t, address).ExecContext(t.Context(), c.setup)))
+		must(t, errorOf(adminOf(t, address).ExecContext(t.Context(), c.before)))
 		s := open(t, address)
+		sqltest.Exec(t, s, c.after)
 		business(t, s)
 		tx := beginAt(t, s, sql.LevelReadCommitted)
 		for _, statement := range []string{mysqltx.Guard, "UPDATE business SET v = v + 1", c.read, mysqltx.CheckGuard} {

@@ -44,7 +44,7 @@ func (c *conn) intercept(ctx context.Context, query string) (handled bool, err e
 	switch query {
 	case mysqltx.Guard:
 		c.guarded = true
-		if !c.defersGuard {
+		if !c.defersGuard || c.createdProcedure.Load() {
 			return false, nil
 		}
 		c.state.guardDeferred = true
@@ -80,6 +80,9 @@ func (c *conn) probe(ctx context.Context) error {
 // beforeStatement refuses a statement of an aborted transaction. It sets a deferred guard before a statement
 // that could replace the transaction, and before the application's savepoints, whose release must not remove it.
 func (c *conn) beforeStatement(ctx context.Context, query string) error {
+	if sqlkind.CreatesProcedure(query) {
+		c.createdProcedure.Store(true)
+	}
 	if c.aborted != nil || !c.inTx {
 		return c.aborted
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
@@ -72,7 +73,7 @@ func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (driver.Con
 	if err != nil {
 		return nil, err
 	}
-	return connector{inner, max(c.Timeout, connectTimeout), pool, &killer{connector: inner}, c.MultiStatements}, nil
+	return connector{inner, max(c.Timeout, connectTimeout), pool, &killer{connector: inner}, c.MultiStatements, new(atomic.Bool)}, nil
 }
 
 // params are the names of the parameters that a DSN sets.
@@ -93,7 +94,8 @@ type connector struct {
 	pool    *conncheck.Pool
 	killer  *killer
 
-	multiStatements bool
+	multiStatements  bool
+	createdProcedure *atomic.Bool
 }
 
 // Connect implements driver.Connector.
@@ -111,7 +113,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if !ok {
 		return nil, errors.Join(errors.New("mysqlpool: unsupported driver connection"), inner.Close())
 	}
-	opened := &conn{driverConn: mc, pool: c.pool, killer: c.killer}
+	opened := &conn{driverConn: mc, pool: c.pool, killer: c.killer, createdProcedure: c.createdProcedure}
 	if err := opened.identify(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("read the session's id: %w", err), inner.Close())
 	}
@@ -147,7 +149,8 @@ type conn struct {
 	aborted  error     // why the server has rolled that back
 	state    txState
 
-	defersGuard bool // see decideOnGuard
+	defersGuard      bool         // see decideOnGuard
+	createdProcedure *atomic.Bool // some connection of the pool has created one, perhaps after decideOnGuard
 }
 
 // IsValid implements driver.Validator: a connection that comes back is asked.

@@ -5,9 +5,8 @@ import "strings"
 // KeepsMySQLTx reports whether a MySQL statement that succeeds can neither end nor begin a transaction.
 // Unlike procedures, stored functions and triggers are not allowed to do that.
 func KeepsMySQLTx(query string) bool {
-	// The server runs the content of these comments, and sql_mode decides whether a semicolon is quoted.
 	query = strings.TrimRight(query, "; \t\r\n")
-	if strings.Contains(query, ";") || strings.Contains(query, "/*!") || strings.Contains(query, "/*M!") {
+	if mayHideStatement(query) {
 		return false
 	}
 	switch first, rest := MySQL.next(query); strings.ToUpper(first) {
@@ -18,6 +17,27 @@ func KeepsMySQLTx(query string) bool {
 	}
 	kind := MySQL.Of(query)
 	return kind != Unknown && kind != DDL && kind != Control
+}
+
+// mayHideStatement reports whether the server may run something other than what the first words of a text say.
+func mayHideStatement(query string) bool {
+	// The server runs the content of these comments.
+	beforeComment, _, _ := strings.Cut(query, "/*!")
+	beforeComment, _, _ = strings.Cut(beforeComment, "/*M!")
+	hasComment := len(beforeComment) < len(query)
+	if hasComment && !MySQL.hasWord(beforeComment, 1, "SELECT", "WITH", "INSERT", "UPDATE", "DELETE", "REPLACE") {
+		return true
+	}
+	if hasComment || strings.Contains(query, `\`) { // sql_mode decides whether a backslash escapes a quote
+		return strings.Contains(query, ";")
+	}
+	_, rest := MySQL.cut(query)
+	return rest != ""
+}
+
+// CreatesProcedure reports whether a MySQL statement seems to create a stored procedure.
+func CreatesProcedure(query string) bool {
+	return MySQL.hasWord(query, 1, "CREATE") && MySQL.hasWord(query, len(query), "PROCEDURE")
 }
 
 // NamesSavepoint reports whether a statement that KeepsMySQLTx accepts sets, releases or rolls back to a savepoint.
