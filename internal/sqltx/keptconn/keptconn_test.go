@@ -111,10 +111,16 @@ func TestBurstsKeepUpAndLeaveThePoolToRequests(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(duration)
+		const warmUp = time.Minute // the first connections come through the whole queue
+		time.Sleep(warmUp)
+		backlog := 0
+		for range (duration - warmUp) / time.Second {
+			time.Sleep(time.Second)
+			backlog = max(backlog, len(messages))
+		}
 		requests := p.requests.Load()
-		if alone := int64(poolSize * duration / requestTime); requests < alone*8/10 || int64(len(messages)) > requests/100 || tooOld.Load() {
-			t.Errorf("%d requests of %d, %d messages wait, a connection was too old: %v", requests, alone, len(messages), tooOld.Load())
+		if alone := int64(poolSize * duration / requestTime); requests < alone*8/10 || int64(backlog) > requests/100 || tooOld.Load() {
+			t.Errorf("%d requests of %d, up to %d messages have waited, a connection was too old: %v", requests, alone, backlog, tooOld.Load())
 		}
 	})
 }
