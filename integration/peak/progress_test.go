@@ -139,7 +139,8 @@ func TestTimedStopAtAPeak(t *testing.T) { //nolint:paralleltest // it measures r
 	each(t, func(s *service) {
 		s.start(s.record, 4)
 		s.fixedRate = true
-		s.crowd(300, hold, inGorm)
+		stop := s.crowd(300, hold, inGorm)
+		defer stop() // a cleanup would run after the test has cancelled the requests
 		s.keepsUp("handled", s.handled.Load)
 		begun := time.Now()
 		err := s.bus.Stop(s.Context())
