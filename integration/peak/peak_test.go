@@ -22,16 +22,15 @@ const hold = 200 * time.Millisecond
 
 // keepsUp waits until count has caught up with the requests, while they continue.
 //
-// Unless the test has a fixed rate, the requests keep their connections longer after ten seconds, so that a
+// Unless the test has a fixed rate, the requests keep their connections longer after 400 messages, so that a
 // machine that is short of CPU catches up too. That does not help a bus whose statements wait in the pool's
 // queue, because those waits grow by the same factor.
 func (s *service) keepsUp(what string, count func() int64) {
-	begun := time.Now()
 	caughtUp := testwait.NewBudget(testwait.Timeout).Poll(func() bool {
-		if !s.fixedRate && time.Since(begun) > 10*time.Second {
+		published := s.published.Load()
+		if !s.fixedRate && published >= 400 {
 			s.extraHold.Store(int64(4 * hold))
 		}
-		published := s.published.Load()
 		return published >= 100 && count() >= published*9/10
 	})
 	if !caughtUp {
