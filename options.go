@@ -21,8 +21,19 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Options configures a bus. Storage and Transport are required. The zero value of
-// every other field means its default. A negative value means "off" where the
+// Options configures a bus. A service must decide these fields:
+//
+//   - Storage and Transport, which are required.
+//   - DefaultGroupName, which names the service's queue. Never change it, because a
+//     renamed group does not get the messages in the old queue.
+//   - HandlerTimeout, unless every subscription has a subscribe.Timeout. Without a timeout,
+//     a handler that hangs keeps its message and its worker.
+//   - SucceedMessageExpiredAfter, if duplicates must be dropped for more than 24 hours.
+//
+// Each subscription decides its own order and workers; see subscribe.OrderedWith and
+// subscribe.Concurrency. The other fields can keep their defaults in a first service.
+//
+// The zero value of a field means its default. A negative value means "off" where the
 // field says so; everywhere else it is an error.
 //
 // Load and LoadEnv read options from a file and from the environment. The "ignored" tags

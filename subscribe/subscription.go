@@ -171,9 +171,10 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 // The order holds within this one subscription; OrderedWith extends it to several handlers.
 // Messages without a key have no order; see Sequential.
 //
-// The whole group then has one receiver at a time in all instances together, while
-// handlers run on every instance. The transport must support this
-// (Traits.SingleActive or Partitioned), otherwise the bus does not start.
+// One instance at a time then receives a key's messages from the broker, while handlers run on
+// every instance. On Kafka, Pulsar, RocketMQ and SQS, the instances divide the keys among them
+// (Traits.Partitioned). Elsewhere, one instance receives for the whole group (Traits.SingleActive).
+// On a transport that supports neither, the bus does not start.
 func Ordered() Option { return func(s *Subscription) { s.ordered = true } }
 
 // HoldOnFailure is used beside Ordered. It keeps later messages with a key waiting behind one that has
