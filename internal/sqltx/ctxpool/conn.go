@@ -193,11 +193,10 @@ func (*conn) CheckNamedValue(*driver.NamedValue) error { return nil }
 // ResetSession implements driver.SessionResetter, without which a cancelled transaction closes a sql.Conn.
 func (*conn) ResetSession(context.Context) error { return nil }
 
-// IsValid implements driver.Validator. The outer pool calls it when the connection returns.
-func (c *conn) IsValid() bool {
-	c.reset()
-	return true
-}
+// IsValid implements driver.Validator. It makes the outer pool close every connection that returns, because
+// Result.RowsAffected and Stmt.Close lock their connection even after that. A transaction that calls them would
+// otherwise deadlock with the connection's next statement, if that statement waits for the transaction's locks.
+func (*conn) IsValid() bool { return false }
 
 // Close implements driver.Conn.
 func (c *conn) Close() error {

@@ -7,12 +7,10 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"hash/maphash"
 
 	"github.com/capbus/gocap/internal/sqltx/txsession"
 )
-
-// maxIdle is generous, because an idle connection is only a small struct.
-const maxIdle = 256
 
 // Runner is a real pool, connection or transaction.
 type Runner interface {
@@ -51,13 +49,14 @@ type Backend struct {
 	// Err, if set, is the result of every call.
 	Err error
 
-	outer *sql.DB // the result of Open
+	outer   *sql.DB // the result of Open
+	checked *checkedQueries
 }
 
 // Open returns a pool that follows the context. Closing it leaves the real one open.
 func Open(b Backend) *sql.DB {
 	db := sql.OpenDB(connector{&b})
-	db.SetMaxIdleConns(maxIdle)
+	b.checked = &checkedQueries{seed: maphash.MakeSeed()}
 	b.outer = db
 	return db
 }

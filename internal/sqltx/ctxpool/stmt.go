@@ -18,7 +18,8 @@ type stmt struct {
 	real  *sql.Stmt    // nil outside a transaction
 }
 
-// PrepareContext implements driver.ConnPrepareContext. It reports the errors of the real driver.
+// PrepareContext implements driver.ConnPrepareContext. It reports the errors of the real driver, unless that
+// has accepted the text before.
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	s := &stmt{conn: c, query: query, tx: c.tx}
 	prepare := func(ctx context.Context, on Runner) error {
@@ -27,6 +28,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		case errors.Is(err, errors.ErrUnsupported):
 			return nil
 		case err == nil && s.tx == nil:
+			c.backend.checked.add(query)
 			return prepared.Close() //nolint:sqlclosecheck // otherwise stmt.Close does
 		}
 		s.real = prepared
@@ -35,7 +37,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 	scope, err := c.target(ctx, "")
 	_, plain := c.backend.Pool.(*sql.DB)
 	switch {
-	case err != nil:
+	case err != nil, c.backend.checked.has(query):
 	case scope != nil:
 		if on, ok := scope.Conn.(Runner); ok {
 			err = scope.Run(ctx, func(ctx context.Context, _ *txsession.Session) error { return prepare(ctx, on) })
