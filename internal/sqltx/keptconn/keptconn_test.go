@@ -28,11 +28,16 @@ type pool struct {
 
 func withPool(t *testing.T, test func(ctx context.Context, p *pool)) {
 	t.Helper()
+	withPoolOf(t, poolSize, test)
+}
+
+func withPoolOf(t *testing.T, size int, test func(ctx context.Context, p *pool)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := &pool{inUse: make(chan struct{}, poolSize)}
+		p := &pool{inUse: make(chan struct{}, size)}
 		slots := txlimit.OfPool(txlimit.NewPool(p, func() txlimit.Usage {
-			return txlimit.Usage{Limit: poolSize, InUse: len(p.inUse), Waited: time.Duration(p.waited.Load())}
-		}), poolSize-1)
+			return txlimit.Usage{Limit: size, InUse: len(p.inUse), Waited: time.Duration(p.waited.Load())}
+		}), size-1)
 		p.keeper = New(Pool[time.Time]{
 			Slots: func() *txlimit.Slots { return slots }, Acquire: p.acquire, Release: p.release,
 			Reset: func(context.Context, time.Time) bool { return p.resets.Add(1) > 0 },
@@ -121,6 +126,25 @@ func TestBurstsKeepUpAndLeaveThePoolToRequests(t *testing.T) {
 		requests := p.requests.Load()
 		if alone := int64(poolSize * duration / requestTime); requests < alone*8/10 || int64(backlog) > requests/100 || tooOld.Load() {
 			t.Errorf("%d requests of %d, up to %d messages have waited, a connection was too old: %v", requests, alone, backlog, tooOld.Load())
+		}
+	})
+}
+
+func TestBusyBusLeavesHalfOfASmallPoolToRequests(t *testing.T) {
+	t.Parallel()
+	withPoolOf(t, 4, func(ctx context.Context, p *pool) {
+		p.crowd(ctx, 50, func() { time.Sleep(requestTime) })
+		for range 4 {
+			p.clients.Go(func() {
+				for ctx.Err() == nil {
+					p.use(ctx, 5*time.Millisecond, true)
+				}
+			})
+		}
+		time.Sleep(time.Minute)
+		onTwoConnections := int64(2 * time.Minute / requestTime)
+		if n := p.requests.Load(); n < onTwoConnections*95/100 {
+			t.Errorf("%d requests have finished, want about %d", n, onTwoConnections)
 		}
 	})
 }
