@@ -28,6 +28,7 @@ func subcommands() []subcommand {
 		{"brokers", "Kafka, NATS and Redis against a hand-written baseline and Watermill", compare.RunBrokers},
 		{"compare", "throughput and latency against a hand-written baseline, Watermill and River", compare.Run},
 		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
+		{"figures", "all figures of the README, with five runs of each variant", compare.RunFigures},
 		{"incident", "the dashboard with many failures and a backlog, on PostgreSQL and MariaDB", incident.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},

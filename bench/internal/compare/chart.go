@@ -15,9 +15,7 @@ func (r *results) writeChart(file string) error {
 	var body strings.Builder
 	y := 0
 	for _, panel := range []struct{ stage, title string }{
-		{"relay", "Outbox to RabbitMQ"},
 		{"consume", "RabbitMQ through the inbox to a handler"},
-		{"batch handler", "The same with an exactly-once effect, in batches of 100"},
 		{"whole way", "Eight publishers to handlers"},
 	} {
 		bars := slices.DeleteFunc(slices.Clone(r.list), func(e entry) bool {
@@ -47,7 +45,7 @@ func (r *results) writeChart(file string) error {
 		}
 	}
 	if y == 0 {
-		return errors.New("no results to draw; measure relay, consume, batch or whole with PostgreSQL, quorum queues and 256-byte bodies")
+		return errors.New("no results to draw; measure consume or whole with PostgreSQL, quorum queues and 256-byte bodies")
 	}
 	return os.WriteFile(file, fmt.Appendf(nil, "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' font-family='sans-serif' font-size='13'>\n"+ //nolint:gosec // the chart is public
 		"<rect width='100%%' height='100%%' fill='white'/>\n%s</svg>\n", width, y+line, body.String()), 0o644)

@@ -108,6 +108,7 @@ func stages() []stage {
 		{name: "whole", what: "8 publishers to handlers, PostgreSQL and RabbitMQ", rows: whole, smoke: true},
 		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
+		{name: "figures", what: "the README's parts of service, service-mysql, transaction, batch and relay", rows: readmeFigures, apart: true},
 		{name: "service-mysql", what: "service on a MySQL server that it starts, with Open and an own pool, and on MariaDB", rows: serviceMySQL, apart: true},
 		{name: "peak-mysql", what: "peak on that MySQL server, with both pools", rows: peakMySQL, apart: true},
 		{name: "relay-mysql", what: "relay on that MySQL server, with both pools", rows: relayMySQL, apart: true},
@@ -182,7 +183,7 @@ func run(ctx context.Context, o options) (err error) {
 			return fmt.Errorf("there is no stage %q; -list tells them", name)
 		}
 	}
-	book := results{file: o.out}
+	book := results{file: o.out, commit: currentCommit(ctx), started: time.Now().UTC().Format(time.RFC3339)}
 	if err := book.load(); err != nil {
 		return err
 	}

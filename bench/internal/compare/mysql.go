@@ -10,18 +10,22 @@ import (
 
 // serviceMySQL is readmeService without River, which does not support MySQL.
 func serviceMySQL(o options) (rows []scenario) {
-	const n = 2000
 	for _, storage := range []string{onMySQL, onOwnPool, onMariaDB} {
-		rows = append(rows, scenario{
-			stage: "service, 2 ms round trip", storage: storage, transport: "rabbitmq " + o.queue, workers: serviceWorkers, baseline: "by hand",
-			variants: []variant{
-				{"by hand", n, serviceByHand},
-				{"gocap", n, ourService(serviceWorkers, false, false)},
-				{"gocap, skip default transaction", n, ourService(serviceWorkers, false, true)},
-			},
-		})
+		rows = append(rows, serviceOnMySQL(o, storage))
 	}
 	return rows
+}
+
+func serviceOnMySQL(o options, storage string) scenario {
+	const n = 2000
+	return scenario{
+		stage: "service, 2 ms round trip", storage: storage, transport: "rabbitmq " + o.queue, workers: serviceWorkers, baseline: "by hand",
+		variants: []variant{
+			{"by hand", n, serviceByHand},
+			{"gocap", n, ourService(serviceWorkers, false, false)},
+			{"gocap, skip default transaction", n, ourService(serviceWorkers, false, true)},
+		},
+	}
 }
 
 func peakMySQL(o options) []scenario {

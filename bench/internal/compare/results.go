@@ -44,6 +44,9 @@ type entry struct {
 	Load       float64 `json:"load_average"`               // of the last minute of it, its own included
 	When       string  `json:"when"`
 
+	Commit  string `json:"commit,omitempty"`
+	Started string `json:"started,omitempty"` // the same for all entries that one invocation has measured
+
 	Figures map[string]float64 `json:"figures,omitempty"` // by their unit
 }
 
@@ -165,6 +168,8 @@ func (e entry) figures() (parts []string) {
 type results struct {
 	file string // empty: none
 	list []entry
+
+	commit, started string // put records them in each new entry
 }
 
 func (r *results) load() error {
@@ -187,7 +192,11 @@ func (r *results) put(fresh []entry) error {
 		return nil
 	}
 	r.list = slices.DeleteFunc(r.list, func(e entry) bool { return e.row() == fresh[0].row() })
-	r.list = append(r.list, fresh...)
+	for _, e := range fresh {
+		e.Commit = r.commit
+		e.Started = r.started
+		r.list = append(r.list, e)
+	}
 	slices.SortStableFunc(r.list, func(a, b entry) int { return strings.Compare(a.row(), b.row()) })
 	var text strings.Builder
 	for i, e := range r.list {

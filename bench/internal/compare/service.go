@@ -112,10 +112,10 @@ func readmeService(o options) []scenario {
 		{"by hand", n, serviceByHand},
 		{"gocap", n, ourService(serviceWorkers, false, false)},
 		{"gocap, skip default transaction", n, ourService(serviceWorkers, false, true)},
-		{"gocap on pgx, skip default transaction", n, pgxService},
+		{"gocap on pgx", n, pgxService(false)},
+		{"gocap on pgx, skip default transaction", n, pgxService(true)},
 		{"gocap ordered", n, ourService(serviceWorkers, true, false)},
-		{"gocap ordered, skip default transaction", n, ourService(serviceWorkers, true, true)},
-		{"gocap ordered, default workers", n / 10, ourService(0, true, false)},
+		{"gocap, default workers", n / 10, ourService(0, false, false)},
 	}}}
 }
 
@@ -146,18 +146,20 @@ func ourService(workers int, ordered, skipDefaultTx bool) setup {
 }
 
 // pgxService saves two round trips, because pgxstore sends BEGIN and COMMIT with other statements.
-func pgxService(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
-	_, dsn, err := s.serviceStoreAndDSN(ctx, roundTrip, true)
-	if err != nil {
-		return nil, err
+func pgxService(skipDefaultTx bool) setup {
+	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+		_, dsn, err := s.serviceStoreAndDSN(ctx, roundTrip, true)
+		if err != nil {
+			return nil, err
+		}
+		pool, err := s.pgxPool(ctx, dsn, serviceConns, nil)
+		if err != nil {
+			return nil, err
+		}
+		store := pgxstore.New(pool, pgxstore.Config{})
+		s.later(func(context.Context) error { return store.Close() })
+		return s.drainWithBook(ctx, store, store.ContextDB().Session(&gorm.Session{SkipDefaultTransaction: skipDefaultTx, Logger: gormConfig().Logger}), serviceWorkers, false)
 	}
-	pool, err := s.pgxPool(ctx, dsn, serviceConns, nil)
-	if err != nil {
-		return nil, err
-	}
-	store := pgxstore.New(pool, pgxstore.Config{})
-	s.later(func(context.Context) error { return store.Close() })
-	return s.drainWithBook(ctx, store, store.ContextDB().Session(&gorm.Session{SkipDefaultTransaction: true}), serviceWorkers, false)
 }
 
 func (s *site) drainWithBook(ctx context.Context, store *gormstore.Store, db *gorm.DB, workers int, ordered bool) (func(context.Context) (measure, error), error) {

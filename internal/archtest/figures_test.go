@@ -1,0 +1,189 @@
+package archtest
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+var updateFigures = flag.Bool("update-figures", false, "rewrite the tables of figures from bench/results.json") //nolint:gochecknoglobals // a test's flag must exist before the tests start
+
+// figureRow matches a table row whose first cell ends with <!-- figure WORKLOAD: VARIANT -->.
+var figureRow = regexp.MustCompile(`^(\|[^|]*<!-- figure ([\w-]+): (.+?) --> \|)(.*)$`)
+
+// benchResult is a row of bench/results.json.
+type benchResult struct {
+	Stage, Storage, Transport, Variant string
+	Commit, Started                    string
+	Payload, Runs                      int
+	Rate, Lowest, Highest              float64
+}
+
+// benchWorkload selects the results whose variants took turns. A table has one column of ratios
+// for each baseline, and may omit the later ones.
+type benchWorkload struct {
+	stage, storage string
+	baselines      []string
+}
+
+func benchWorkloads() map[string]benchWorkload {
+	const service = "service, 2 ms round trip"
+	return map[string]benchWorkload{
+		"service":        {service, "postgres", []string{"by hand", "river"}},
+		"mysql":          {service, "mysql", []string{"by hand"}},
+		"mysql-own-pool": {service, "mysql own pool", []string{"by hand"}},
+		"transaction":    {"transactional handler", "postgres", []string{"by hand, pipelined"}},
+		"batch":          {"batch handler", "postgres", []string{"raw"}},
+		"relay":          {"relay", "postgres", []string{"raw"}},
+	}
+}
+
+// benchFigures formats table rows from results that one invocation of the benchmark has measured.
+type benchFigures struct {
+	results []benchResult
+	started string // of the invocation that measured the results found so far
+}
+
+func (f *benchFigures) find(w benchWorkload, variant string) (benchResult, error) {
+	found := slices.DeleteFunc(slices.Clone(f.results), func(r benchResult) bool {
+		return r.Stage != w.stage || r.Storage != w.storage || r.Variant != variant || r.Transport != "rabbitmq quorum" || r.Payload != 256
+	})
+	if len(found) != 1 {
+		return benchResult{}, fmt.Errorf("%q has %d results, want one", variant, len(found))
+	}
+	r := found[0]
+	switch {
+	case r.Runs < 5:
+		return r, fmt.Errorf("%q has %d runs, want at least five", variant, r.Runs)
+	case r.Commit == "" || r.Started == "":
+		return r, fmt.Errorf("%q has no commit or no start time", variant)
+	case f.started != "" && r.Started != f.started:
+		return r, fmt.Errorf("%q is from the measurement of %s, but other figures are from %s", variant, r.Started, f.started)
+	}
+	f.started = r.Started
+	return r, nil
+}
+
+// row returns the line with the stored rate, range and ratios in its cells.
+func (f *benchFigures) row(line string) (string, error) {
+	m := figureRow.FindStringSubmatch(line)
+	if m == nil {
+		return "", errors.New("the row does not name its result")
+	}
+	w := benchWorkloads()[m[2]]
+	r, err := f.find(w, m[3])
+	if err != nil {
+		return "", err
+	}
+	ratios := strings.Count(m[4], "|") - 2
+	if ratios < 1 || ratios > len(w.baselines) {
+		return "", fmt.Errorf("the row needs cells for a rate, a range and 1 to %d ratios", len(w.baselines))
+	}
+	row := fmt.Sprintf("%s %s | %s–%s |", m[1], formatRate(r.Rate), formatRate(r.Lowest), formatRate(r.Highest))
+	for _, name := range w.baselines[:ratios] {
+		base, err := f.find(w, name)
+		if err != nil {
+			return "", err
+		}
+		// Divide the rates as they are printed, so that a reader gets the same ratio.
+		row += fmt.Sprintf(" %.2f |", math.Round(r.Rate)/math.Round(base.Rate))
+	}
+	return row, nil
+}
+
+func formatRate(rate float64) string {
+	n := int(math.Round(rate))
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%d,%03d", n/1000, n%1000)
+}
+
+// figureLines returns all body rows of each table in which any row names a result.
+func figureLines(page string) (lines []string) {
+	for paragraph := range strings.SplitSeq(page, "\n\n") {
+		_, body, isTable := strings.Cut(paragraph, "---|\n")
+		if isTable && strings.Contains(body, "<!-- figure") {
+			lines = append(lines, strings.Split(strings.TrimSpace(body), "\n")...)
+		}
+	}
+	return lines
+}
+
+func TestPublishedFiguresMatchTheResults(t *testing.T) {
+	t.Parallel()
+	root := moduleRoot(t)
+	read := func(name string) []byte {
+		text, err := fs.ReadFile(os.DirFS(root), name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return text
+	}
+	var figures benchFigures
+	if err := json.Unmarshal(read("bench/results.json"), &figures.results); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"README.md", "README.zh-CN.md", "docs/benchmarks.md", "docs/sizing.md"} {
+		page := string(read(name))
+		lines := figureLines(page)
+		if len(lines) == 0 {
+			t.Errorf("%s has no table of figures", name)
+		}
+		for _, line := range lines {
+			want, err := figures.row(line)
+			switch {
+			case err != nil:
+				t.Fatalf("%s: %v; see bench/README.md\n%s", name, err, line)
+			case *updateFigures:
+				page = strings.Replace(page, line, want, 1)
+			case line != want:
+				t.Errorf("%s has\n%s\nbut bench/results.json gives\n%s\nRun this test with -update-figures.", name, line, want)
+			}
+		}
+		if *updateFigures {
+			if err := os.WriteFile(filepath.Join(root, name), []byte(page), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestFiguresNeedFiveRunsOfOneMeasurement(t *testing.T) {
+	t.Parallel()
+	const label = "| Relay <!-- figure relay: gocap --> |"
+	for want, changeBaseline := range map[string]func(*benchResult){
+		label + " 1,005 | 900–1,100 | 0.50 |": func(*benchResult) {},
+		"want at least five":                  func(r *benchResult) { r.Runs = 4 },
+		"other figures are from":              func(r *benchResult) { r.Started = "Tuesday" },
+		"has no commit":                       func(r *benchResult) { r.Commit = "" },
+		"has 0 results":                       func(r *benchResult) { r.Storage = "mysql" },
+	} {
+		ours := benchResult{
+			Stage: "relay", Storage: "postgres", Transport: "rabbitmq quorum", Variant: "gocap", Payload: 256,
+			Commit: "abc", Started: "Monday", Runs: 5, Rate: 1004.6, Lowest: 900, Highest: 1100,
+		}
+		baseline := ours
+		baseline.Variant = "raw"
+		baseline.Rate = 2000
+		changeBaseline(&baseline)
+		figures := benchFigures{results: []benchResult{ours, baseline}}
+		got, err := figures.row(label + " 1 | 2–3 | 4 |")
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
