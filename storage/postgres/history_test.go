@@ -16,7 +16,7 @@ import (
 
 // TestHistoryDoesNotSlowPolls: with a hundred times as many retained rows, no
 // poll takes a third longer. The shortest of many times is compared: it is not
-// the machine's other work. bench/duelook does it with ten million rows.
+// the machine's other work.
 func TestHistoryDoesNotSlowPolls(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
