@@ -41,7 +41,7 @@ func (d *delivery) passedIn(p *process) bool {
 	return false
 }
 
-// checkOrder allows the exceptions of docs/ordering.md: a message that an operator has requeued,
+// checkOrder allows the exceptions of docs/ordering-reference.md: a message that an operator has requeued,
 // and one that arrived while its subscription was missing.
 func (w *world) checkOrder(d *delivery) {
 	exempt := func(d *delivery) bool { return len(d.requeues) > 0 || w.publications[d.msg.number].unmatched }

@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// These checks follow docs/deploying.md and docs/ordering.md.
+// These checks follow docs/deploying.md and docs/ordering-reference.md.
 
 const (
 	learnTime  = 7 * time.Second  // in which running instances learn of a subscription
