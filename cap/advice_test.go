@@ -1,26 +1,24 @@
 package cap_test
 
 import (
-	"context"
 	"encoding/json"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/subscribe"
 )
 
 type lowerCase struct{ id int }
 
-func discard[T any](context.Context, T) error { return nil }
-
 func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 	t.Parallel()
-	plain := subscribe.To("order.*", discard[struct{}])
+	plain := subscribe.To("order.*", testrig.Discard[struct{}])
 	keys, err := encryption.NewKeyRing("k", map[string][]byte{"k": []byte("0123456789abcdefghijklmnopqrstuv")})
-	mustDo(t, err)
+	testrig.MustDo(t, err)
 	encrypting := func(topics ...string) cap.Options {
 		return cap.Options{TopicNamePrefix: "prod", Encryption: encryption.New(encryption.Config{Keys: keys, Topics: topics})}
 	}
@@ -45,28 +43,28 @@ func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 		{"audit.#", cap.Options{OptionalTopics: []string{"audit.>"}}, plain, nil},
 		{"reply.#", cap.Options{AllowedReplyTopics: []string{"reply*"}}, plain, nil},
 		{"", cap.Options{AllowedReplyTopics: []string{""}}, plain, nil},
-		{"order.#", cap.Options{}, subscribe.To("order.>", discard[int]), nil},
+		{"order.#", cap.Options{}, subscribe.To("order.>", testrig.Discard[int]), nil},
 		{"white space", cap.Options{DefaultGroupName: "shop "}, plain, nil},
-		{"30 * time.Second", cap.Options{}, subscribe.To("a", discard[int], subscribe.Timeout(30)), nil},
-		{"order.*", cap.Options{}, subscribe.To("order*", discard[int]), nil},
-		{"no exported fields", cap.Options{}, subscribe.To("a", discard[*lowerCase]), nil},
+		{"30 * time.Second", cap.Options{}, subscribe.To("a", testrig.Discard[int], subscribe.Timeout(30)), nil},
+		{"order.*", cap.Options{}, subscribe.To("order*", testrig.Discard[int]), nil},
+		{"no exported fields", cap.Options{}, subscribe.To("a", testrig.Discard[*lowerCase]), nil},
 		{"no exported fields", cap.Options{}, plain, lowerCase{id: 1}},
 		{"json.RawMessage", cap.Options{}, plain, []byte(`{"ID":1}`)},
 		{"", cap.Options{FailedRetryCount: 3, SucceedMessageExpiredAfter: -1}, plain, struct{}{}},
-		{"", cap.Options{FailedRetryCount: 4, FailedRetryInterval: time.Millisecond}, subscribe.To("a", discard[time.Time]), []byte("{binary")},
-		{"", cap.Options{}, subscribe.To("a", discard[*cap.Message]), json.RawMessage(`{}`)},
+		{"", cap.Options{FailedRetryCount: 4, FailedRetryInterval: time.Millisecond}, subscribe.To("a", testrig.Discard[time.Time]), []byte("{binary")},
+		{"", cap.Options{}, subscribe.To("a", testrig.Discard[*cap.Message]), json.RawMessage(`{}`)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var log lockedBuffer
-			c.opts.Logger, c.opts.AllowUnroutable = log.logger(), true
-			r := running(t, c.opts, c.sub)
+			var log testrig.LockedBuffer
+			c.opts.Logger, c.opts.AllowUnroutable = log.Logger(), true
+			r := testrig.Running(t, c.opts, c.sub)
 			for range 2 {
 				if err := r.Publish(t.Context(), cap.NoTx, "other", c.msg); err != nil {
 					t.Fatal(err)
 				}
 			}
 			notes := r.Health(t.Context()).Notes
-			if len(notes) != min(1, len(c.want)) || c.want != "" && (!anyHas(notes, c.want) || !log.has("WARN", c.want)) {
+			if len(notes) != min(1, len(c.want)) || c.want != "" && (!testrig.AnyHas(notes, c.want) || !log.Has("WARN", c.want)) {
 				t.Errorf("want %q once in the log and in the notes %q", c.want, notes)
 			}
 		})

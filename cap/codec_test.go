@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -21,22 +22,22 @@ func TestACodecForAMessageAndItsHandler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		blob := []byte("\x00\xff{")
-		j := newJournal()
+		j := testrig.NewJournal()
 		var got []byte
-		r := running(t, cap.Options{},
+		r := testrig.Running(t, cap.Options{},
 			subscribe.To("blob", func(_ context.Context, b []byte) error { got = b; return nil }, subscribe.Codec(transport.Bytes)),
-			subscribe.To("text", j.handler))
+			subscribe.To("text", j.Handler))
 		if err := r.PublishMany(t.Context(), cap.NoTx,
 			cap.Outgoing{Topic: "blob", Msg: blob, Opts: []cap.PublishOption{cap.WithCodec(transport.Bytes)}},
 			cap.Outgoing{Topic: "text", Msg: "as ever"}); err != nil {
 			t.Fatal(err)
 		}
-		elapse(time.Second)
-		if !bytes.Equal(got, blob) || !slices.Equal(j.all(), []string{"as ever"}) {
-			t.Errorf("handled %q and %q", got, j.all())
+		testrig.Elapse(time.Second)
+		if !bytes.Equal(got, blob) || !slices.Equal(j.All(), []string{"as ever"}) {
+			t.Errorf("handled %q and %q", got, j.All())
 		}
-		if want := []string{`"as ever"`, string(blob)}; !slices.Equal(r.sent(), slices.Sorted(slices.Values(want))) {
-			t.Errorf("bodies %q, want %q", r.sent(), want)
+		if want := []string{`"as ever"`, string(blob)}; !slices.Equal(r.Sent(), slices.Sorted(slices.Values(want))) {
+			t.Errorf("bodies %q, want %q", r.Sent(), want)
 		}
 		for name, err := range map[string]error{
 			"WithCodec: the codec is nil":           r.Publish(t.Context(), cap.NoTx, "t", "m", cap.WithCodec(nil)),
@@ -54,12 +55,12 @@ func TestARawMessageIsTheBodyByteForByte(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const body = `{ "sum": 1.50, "note": "<&>" }`
 		var got []string
-		r := running(t, cap.Options{},
+		r := testrig.Running(t, cap.Options{},
 			subscribe.To("t", func(_ context.Context, m *cap.Message) error { got = append(got, string(m.Body)); return nil }))
 		if err := r.Publish(t.Context(), cap.NoTx, "t", json.RawMessage(body)); err != nil {
 			t.Fatal(err)
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		if !slices.Equal(got, []string{body}) {
 			t.Errorf("handled %q, want %q", got, body)
 		}
@@ -73,7 +74,7 @@ func TestABodyThatDoesNotDecodeCanBeRequeuedAfterTheFix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const body = `{"id": "seven", "new": true}`
 		var failures []cap.FailedInfo
-		old := newRig(t, cap.Options{FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { failures = append(failures, info) }},
+		old := testrig.New(t, cap.Options{FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { failures = append(failures, info) }},
 			subscribe.To("t", func(context.Context, ProductDeleted) error { t.Error("it was handled"); return nil }))
 		if err := old.Start(t.Context()); err != nil {
 			t.Fatal(err)
@@ -81,8 +82,8 @@ func TestABodyThatDoesNotDecodeCanBeRequeuedAfterTheFix(t *testing.T) {
 		if err := old.Publish(t.Context(), cap.NoTx, "t", json.RawMessage(body)); err != nil {
 			t.Fatal(err)
 		}
-		elapse(time.Minute)
-		row := old.row(t, storage.Inbox)
+		testrig.Elapse(time.Minute)
+		row := old.Row(t, storage.Inbox)
 		if !row.Final || row.Status != storage.Failed || row.Retries != 1 || string(row.Body) != body {
 			t.Errorf("row: final %t, %v, %d attempts, body %s", row.Final, row.Status, row.Retries, row.Body)
 		}
@@ -92,16 +93,16 @@ func TestABodyThatDoesNotDecodeCanBeRequeuedAfterTheFix(t *testing.T) {
 		if err := old.Stop(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		j := newJournal()
-		fixed := old.again(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, v struct{ ID json.RawMessage }) error {
-			return j.handler(ctx, string(v.ID))
-		})).start(t)
-		o := fixed.operates(t)
-		done(t, 1)(o.Requeue(t.Context(), operator.Received, only(t, o, operator.Received, operator.Failed).ID))
-		elapse(time.Second)
-		if got := j.all(); !slices.Equal(got, []string{`"seven"`}) {
+		j := testrig.NewJournal()
+		fixed := old.Again(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, v struct{ ID json.RawMessage }) error {
+			return j.Handler(ctx, string(v.ID))
+		})).Started(t)
+		o := fixed.MustOperator(t)
+		testrig.Done(t, 1)(o.Requeue(t.Context(), operator.Received, testrig.Only(t, o, operator.Received, operator.Failed).ID))
+		testrig.Elapse(time.Second)
+		if got := j.All(); !slices.Equal(got, []string{`"seven"`}) {
 			t.Errorf("handled %q", got)
 		}
-		only(t, o, operator.Received, operator.Succeeded)
+		testrig.Only(t, o, operator.Received, operator.Succeeded)
 	})
 }

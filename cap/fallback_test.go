@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -19,17 +20,17 @@ func TestEveryKindOfWorkIsDoneWithoutOptionalInterfaces(t *testing.T) {
 		t.Run(hide.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				j, publisher := newJournal(), newRig(t, cap.Options{})
-				store := faultstore.Wrap(publisher.store, faultstore.Hooks{Hide: hide})
-				r := publisher.again(t, cap.Options{Storage: store}, subscribe.To("t", j.handler)).start(t)
-				elapse(5 * time.Second)
-				addEveryKindOfWork(t, publisher)
-				mustDo(t, r.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error { return r.Publish(ctx, tx, "t", "own") }))
-				elapse(10 * time.Second)
-				if got, want := j.sorted(), []string{"delayed", "keyed", "own", "plain", "unmatched"}; !slices.Equal(got, want) {
+				j, publisher := testrig.NewJournal(), testrig.New(t, cap.Options{})
+				store := faultstore.Wrap(publisher.Store, faultstore.Hooks{Hide: hide})
+				r := publisher.Again(t, cap.Options{Storage: store}, subscribe.To("t", j.Handler)).Started(t)
+				testrig.Elapse(5 * time.Second)
+				testrig.AddEveryKindOfWork(t, publisher)
+				testrig.MustDo(t, r.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error { return r.Publish(ctx, tx, "t", "own") }))
+				testrig.Elapse(10 * time.Second)
+				if got, want := j.Sorted(), []string{"delayed", "keyed", "own", "plain", "unmatched"}; !slices.Equal(got, want) {
 					t.Errorf("handled %q, want %q", got, want)
 				}
-				wantHealth(t, "running", r.Health(t.Context()), true, true, true)
+				testrig.WantHealth(t, "running", r.Health(t.Context()), true, true, true)
 			})
 		})
 	}
@@ -40,17 +41,17 @@ func TestWithoutSharerRowsStayWithTheirReceiver(t *testing.T) {
 	for hide, wantShared := range map[faultstore.Interfaces]bool{0: true, faultstore.Sharer: false} {
 		synctest.Test(t, func(t *testing.T) {
 			const n = 100
-			j, base := newJournal(), newRig(t, cap.Options{})
-			store := faultstore.Wrap(base.store, faultstore.Hooks{Hide: hide})
-			r := base.again(t, cap.Options{Storage: store, Concurrency: 1}, subscribe.To("t", j.taking(time.Second))).start(t)
-			publishNumbers(t, r, "t", n, 0)
-			elapse(10 * time.Second)
-			shared := slices.ContainsFunc(r.store.Records(storage.Inbox), func(rec *storage.Record) bool { return !rec.Final && rec.Owner == 0 })
+			j, base := testrig.NewJournal(), testrig.New(t, cap.Options{})
+			store := faultstore.Wrap(base.Store, faultstore.Hooks{Hide: hide})
+			r := base.Again(t, cap.Options{Storage: store, Concurrency: 1}, subscribe.To("t", j.Taking(time.Second))).Started(t)
+			testrig.PublishNumbers(t, r, "t", n, 0)
+			testrig.Elapse(10 * time.Second)
+			shared := slices.ContainsFunc(r.Store.Records(storage.Inbox), func(rec *storage.Record) bool { return !rec.Final && rec.Owner == 0 })
 			if shared != wantShared {
 				t.Errorf("hiding %q: unowned rows exist: %t, want %t", hide, shared, wantShared)
 			}
-			elapse(n * time.Second)
-			wantNumbers(t, j, n, 0)
+			testrig.Elapse(n * time.Second)
+			testrig.WantNumbers(t, j, n, 0)
 		})
 	}
 }

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 )
 
 // TestAMessageIsNotAValue: published as it is, its fields would be the body.
 func TestAMessageIsNotAValue(t *testing.T) {
 	t.Parallel()
-	b := newRig(t, cap.Options{})
+	b := testrig.New(t, cap.Options{})
 	m := &cap.Message{Topic: "t", Body: []byte(`{"n":1}`)}
 	for _, msg := range []any{m, *m} {
 		if err := b.Publish(t.Context(), cap.NoTx, "t", msg); err == nil || !strings.Contains(err.Error(), "json.RawMessage(m.Body)") {

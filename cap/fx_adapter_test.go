@@ -14,6 +14,7 @@ import (
 	"go.uber.org/fx"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -66,19 +67,19 @@ func TestSubscriptionsWithoutABusAreReported(t *testing.T) {
 	defer func(r *subscribe.Registry) { subscribe.Default = r }(subscribe.Default)
 	for served, invoke := range map[bool]fx.Option{false: fx.Options(), true: fx.Invoke(func(*cap.Bus) {})} {
 		synctest.Test(t, func(t *testing.T) {
-			var logged lockedBuffer
+			var logged testrig.LockedBuffer
 			log.SetOutput(&logged)
 			cap.SetDefault(nil) // an earlier case may have left a stopped bus
 			subscribe.Default = &subscribe.Registry{}
-			cap.Subscribe("a", discard[int], subscribe.Group("g"))
+			cap.Subscribe("a", testrig.Discard[int], subscribe.Group("g"))
 			app := fx.New(fx.NopLogger, fx.Provide(cap.Module), invoke,
 				cap.ProvideStorage(memstore.New, memstore.Config{}), cap.ProvideTransport(memqueue.New, memqueue.Config{}))
 			if err := app.Start(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			elapse(6 * time.Second)
+			testrig.Elapse(6 * time.Second)
 			err := cap.Publish(t.Context(), cap.NoTx, "a", 1)
-			if warned := logged.has(line, "fx_adapter_test.go"); warned == served || strings.Contains(fmt.Sprint(err), line) == served {
+			if warned := logged.Has(line, "fx_adapter_test.go"); warned == served || strings.Contains(fmt.Sprint(err), line) == served {
 				t.Errorf("served %v: warned %v, Publish returned %v", served, warned, err)
 			}
 			if err := app.Stop(t.Context()); err != nil {

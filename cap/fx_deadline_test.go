@@ -11,6 +11,7 @@ import (
 	"go.uber.org/fx"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -20,8 +21,8 @@ func TestStartLeavesTimeForOnStopHooks(t *testing.T) {
 		t.Run(silent, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r, f := newRig(t, cap.Options{}).withFaults(t, cap.Options{}, subscribe.To("t", newJournal().handler))
-				f.set(errSilent, silent)
+				r, f := testrig.New(t, cap.Options{}).WithFaults(t, cap.Options{}, subscribe.To("t", testrig.NewJournal().Handler))
+				f.Set(testrig.ErrSilent, silent)
 				closed := false
 				app := fx.New(fx.NopLogger, fx.Invoke(func(lc fx.Lifecycle) {
 					lc.Append(fx.StopHook(func() { closed = true }))
@@ -34,7 +35,7 @@ func TestStartLeavesTimeForOnStopHooks(t *testing.T) {
 					t.Errorf("Start returned %v; its context: %v", err, ctx.Err())
 				}
 				if err == nil {
-					mustDo(t, app.Stop(t.Context()))
+					testrig.MustDo(t, app.Stop(t.Context()))
 				}
 				if !closed {
 					t.Error("the OnStop hook did not run")

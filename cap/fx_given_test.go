@@ -12,6 +12,7 @@ import (
 	"go.uber.org/fx/fxtest"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -44,42 +45,42 @@ func TestWhatIsMissingOrGivenTwiceIsNamed(t *testing.T) {
 			nil,
 		},
 		"storage of its own type": { // the container does not see that it is a storage.Storage
-			[]fx.Option{fx.Provide(newStore), as[transport.Transport](newQueue)},
+			[]fx.Option{fx.Provide(testrig.NewStore), as[transport.Transport](testrig.NewQueue)},
 			[]string{"Options.Storage: is required", storageSays, "cap.ProvideStorage("},
 			[]string{"Options.Transport"},
 		},
 		"transport of its own type": {
-			[]fx.Option{as[storage.Storage](newStore), fx.Provide(newQueue)},
+			[]fx.Option{as[storage.Storage](testrig.NewStore), fx.Provide(testrig.NewQueue)},
 			[]string{"Options.Transport: is required", transportSays, "cap.ProvideTransport("},
 			[]string{"Options.Storage"},
 		},
 		"a storage with a missing dependency": {
-			[]fx.Option{fx.Provide(func(string) storage.Storage { return newStore() }), as[transport.Transport](newQueue)},
+			[]fx.Option{fx.Provide(func(string) storage.Storage { return testrig.NewStore() }), as[transport.Transport](testrig.NewQueue)},
 			[]string{storageSays, "missing dependency"},
 			nil,
 		},
 		"no transport in the options": {
-			[]fx.Option{supply(cap.Options{Storage: newStore()})},
+			[]fx.Option{supply(cap.Options{Storage: testrig.NewStore()})},
 			[]string{transportSays},
 			[]string{"Options.Storage"},
 		},
 		"storage twice": {
-			[]fx.Option{supply(cap.Options{Storage: newStore()}), as[storage.Storage](newStore), as[transport.Transport](newQueue)},
+			[]fx.Option{supply(cap.Options{Storage: testrig.NewStore()}), as[storage.Storage](testrig.NewStore), as[transport.Transport](testrig.NewQueue)},
 			[]string{"Options.Storage: is given twice: *memstore.Store in Options.Storage, and *memstore.Store by the container, as storage.Storage", "leave one"},
 			[]string{"required", "Transport"},
 		},
 		"all twice": {
 			[]fx.Option{
-				supply(cap.Options{Storage: newStore(), Transport: newQueue(), Logger: quietLogger()}),
-				as[storage.Storage](newStore), as[transport.Transport](newQueue), fx.Provide(quietLogger),
+				supply(cap.Options{Storage: testrig.NewStore(), Transport: testrig.NewQueue(), Logger: quietLogger()}),
+				as[storage.Storage](testrig.NewStore), as[transport.Transport](testrig.NewQueue), fx.Provide(quietLogger),
 			},
 			[]string{"in Options.Storage", "in Options.Transport", "in Options.Logger", "as storage.Storage", "as transport.Transport", "as *slog.Logger"},
 			[]string{"required"},
 		},
 		"a storage that cannot be compared": {
 			[]fx.Option{
-				supply(cap.Options{Storage: unequal{newStore(), nil}, Transport: newQueue()}),
-				fx.Provide(func() storage.Storage { return unequal{newStore(), nil} }),
+				supply(cap.Options{Storage: unequal{testrig.NewStore(), nil}, Transport: testrig.NewQueue()}),
+				fx.Provide(func() storage.Storage { return unequal{testrig.NewStore(), nil} }),
 			},
 			[]string{"Options.Storage: is given twice: cap_test.unequal in"},
 			nil,
@@ -118,8 +119,8 @@ func TestOneValueInBothPlaces(t *testing.T) {
 	t.Parallel()
 	var bus *cap.Bus
 	var store *memstore.Store
-	var out lockedBuffer
-	app := fxtest.New(t, as[storage.Storage](newStore), as[transport.Transport](newQueue),
+	var out testrig.LockedBuffer
+	app := fxtest.New(t, as[storage.Storage](testrig.NewStore), as[transport.Transport](testrig.NewQueue),
 		fx.Provide(func() *slog.Logger { return slog.New(slog.NewTextHandler(&out, nil)) },
 			func(s storage.Storage, tr transport.Transport, log *slog.Logger) cap.Options {
 				return cap.Options{Storage: s, Transport: tr, Logger: log, Registry: &subscribe.Registry{}}
@@ -142,8 +143,8 @@ func TestOneValueInBothPlaces(t *testing.T) {
 func TestOptionsAlone(t *testing.T) {
 	t.Parallel()
 	var bus *cap.Bus
-	store := newStore()
-	app := fxtest.New(t, supply(cap.Options{Storage: store, Transport: newQueue(), Logger: quietLogger()}),
+	store := testrig.NewStore()
+	app := fxtest.New(t, supply(cap.Options{Storage: store, Transport: testrig.NewQueue(), Logger: quietLogger()}),
 		fx.Provide(cap.Module), fx.Populate(&bus))
 	app.RequireStart()
 	if err := bus.Publish(t.Context(), cap.NoTx, "unrouted", 1); err != nil {
@@ -160,7 +161,7 @@ func TestOptionsAlone(t *testing.T) {
 func TestOptionsAsAPointerAreRefused(t *testing.T) {
 	t.Parallel()
 	opts := &cap.Options{DefaultGroupName: "shop", Registry: &subscribe.Registry{}}
-	given := fx.Options(fx.NopLogger, as[storage.Storage](newStore), as[transport.Transport](newQueue), fx.Provide(cap.Module), noHandlers())
+	given := fx.Options(fx.NopLogger, as[storage.Storage](testrig.NewStore), as[transport.Transport](testrig.NewQueue), fx.Provide(cap.Module), noHandlers())
 	if err := fx.New(fx.Supply(opts), given).Err(); err == nil || !strings.Contains(err.Error(), "fx.Supply(cap.Options{…})") {
 		t.Errorf("a pointer alone: %v", err)
 	}

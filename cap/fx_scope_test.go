@@ -14,6 +14,7 @@ import (
 	"go.uber.org/fx/fxtest"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -26,8 +27,8 @@ func branch(name string, opts ...fx.Option) fx.Option {
 	private := func(b *cap.Bus) cap.Publisher { return b }
 	return fx.Module(name, append(opts,
 		fx.Provide(func() cap.Options { return cap.Options{DefaultGroupName: name, Registry: &subscribe.Registry{}} }, fx.Private),
-		fx.Provide(fx.Annotate(newStore, fx.As(fx.Self()), fx.As(new(storage.Storage))), fx.Private),
-		fx.Provide(newJournal, cap.Module, fx.Private),
+		fx.Provide(fx.Annotate(testrig.NewStore, fx.As(fx.Self()), fx.As(new(storage.Storage))), fx.Private),
+		fx.Provide(testrig.NewJournal, cap.Module, fx.Private),
 		fx.Provide(fx.Annotate(private, fx.ResultTags(`name:"`+name+`"`))),
 	)...)
 }
@@ -42,16 +43,16 @@ func TestTwoBusesInOneApplication(t *testing.T) {
 			Orders  cap.Publisher `name:"orders"`
 			Billing cap.Publisher `name:"billing"`
 		}
-		journals, stores := map[string]*journal{}, map[string]*memstore.Store{}
+		journals, stores := map[string]*testrig.Journal{}, map[string]*memstore.Store{}
 		keep := func(name string) fx.Option {
-			return fx.Invoke(func(j *journal, s *memstore.Store) { journals[name], stores[name] = j, s })
+			return fx.Invoke(func(j *testrig.Journal, s *memstore.Store) { journals[name], stores[name] = j, s })
 		}
-		handle := cap.Handlers(func(j *journal) subscribe.Subscription { return subscribe.To("#", j.handler) }) // one value in both
-		app := fxtest.New(t, fx.Provide(func() transport.Transport { return newQueue() }, quietLogger),
+		handle := cap.Handlers(func(j *testrig.Journal) subscribe.Subscription { return subscribe.To("#", j.Handler) }) // one value in both
+		app := fxtest.New(t, fx.Provide(func() transport.Transport { return testrig.NewQueue() }, quietLogger),
 			branch("orders", handle, keep("orders")),
 			branch("billing", handle, keep("billing"),
-				cap.Handlers(func(j *journal) subscribe.Subscription {
-					return subscribe.To("#", j.handler, subscribe.Group("audit"))
+				cap.Handlers(func(j *testrig.Journal) subscribe.Subscription {
+					return subscribe.To("#", j.Handler, subscribe.Group("audit"))
 				})),
 			fx.Populate(&in))
 		app.RequireStart()
@@ -61,11 +62,11 @@ func TestTwoBusesInOneApplication(t *testing.T) {
 		if err := in.Billing.Publish(t.Context(), cap.NoTx, "order.charged", "from billing"); err != nil {
 			t.Error(err)
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		app.RequireStop()
 		for name, times := range map[string]int{"orders": 1, "billing": 2} { // subscriptions of each
 			want := slices.Concat(slices.Repeat([]string{"from billing"}, times), slices.Repeat([]string{"from orders"}, times))
-			if got := journals[name].sorted(); !slices.Equal(got, want) {
+			if got := journals[name].Sorted(); !slices.Equal(got, want) {
 				t.Errorf("%s handled %v, want %v", name, got, want)
 			}
 			sent, received := stores[name].Records(storage.Outbox), stores[name].Records(storage.Inbox)
@@ -81,9 +82,9 @@ func TestTwoBusesInOneApplication(t *testing.T) {
 func TestTwoBusesOnOneRegistry(t *testing.T) {
 	t.Parallel()
 	one := func(name string) fx.Option {
-		return fx.Module(name, fx.Provide(fx.Annotate(newStore, fx.As(new(storage.Storage))), cap.Module, fx.Private), noHandlers())
+		return fx.Module(name, fx.Provide(fx.Annotate(testrig.NewStore, fx.As(new(storage.Storage))), cap.Module, fx.Private), noHandlers())
 	}
-	app := fx.New(fx.NopLogger, fx.Provide(func() transport.Transport { return newQueue() }, quietLogger), options(), one("a"), one("b"))
+	app := fx.New(fx.NopLogger, fx.Provide(func() transport.Transport { return testrig.NewQueue() }, quietLogger), options(), one("a"), one("b"))
 	err := app.Start(t.Context())
 	if err == nil || !strings.Contains(err.Error(), subscribe.ErrRegistryInUse.Error()) {
 		t.Errorf("Start: %v, want ErrRegistryInUse", err)
@@ -97,7 +98,7 @@ func TestHandlersOfModulesAreServedByTheBusOfAll(t *testing.T) {
 		type started struct{}
 		var order []string
 		var bus *cap.Bus
-		var j *journal
+		var j *testrig.Journal
 		service := func(name string) fx.Option {
 			needs := func(lc fx.Lifecycle) started {
 				lc.Append(fx.StartStopHook(
@@ -105,13 +106,13 @@ func TestHandlersOfModulesAreServedByTheBusOfAll(t *testing.T) {
 					func() { order = append(order, name+" stops") }))
 				return started{}
 			}
-			return fx.Module(name, fx.Provide(needs, fx.Private), cap.Handlers(func(_ started, j *journal) subscribe.Subscription {
-				return subscribe.To("t", j.handler, subscribe.Group(name))
+			return fx.Module(name, fx.Provide(needs, fx.Private), cap.Handlers(func(_ started, j *testrig.Journal) subscribe.Subscription {
+				return subscribe.To("t", j.Handler, subscribe.Group(name))
 			}))
 		}
 		log := func() *slog.Logger { return slog.New(slog.NewTextHandler(noting(&order), nil)) }
-		app := fxtest.New(t, options(), fx.Provide(newJournal, log, cap.Module,
-			func() storage.Storage { return newStore() }, func() transport.Transport { return newQueue() }),
+		app := fxtest.New(t, options(), fx.Provide(testrig.NewJournal, log, cap.Module,
+			func() storage.Storage { return testrig.NewStore() }, func() transport.Transport { return testrig.NewQueue() }),
 			service("files"), service("coupons"), fx.Populate(&bus, &j),
 			fx.Invoke(func(lc fx.Lifecycle) { // as a server of requests
 				lc.Append(fx.StartStopHook(
@@ -122,9 +123,9 @@ func TestHandlersOfModulesAreServedByTheBusOfAll(t *testing.T) {
 		if err := bus.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 			t.Error(err)
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		app.RequireStop()
-		if got := j.all(); len(got) != 2 {
+		if got := j.All(); len(got) != 2 {
 			t.Errorf("handled %v, want the message once for each module", got)
 		}
 		want := []string{
@@ -157,7 +158,7 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 // another, by fx.Decorate.
 func TestALoggerOfTheBusAlone(t *testing.T) {
 	t.Parallel()
-	var out lockedBuffer
+	var out testrig.LockedBuffer
 	app := fxtest.New(t, options(), adapters(), fx.Module("bus", fx.Provide(cap.Module),
 		fx.Decorate(func(*slog.Logger) *slog.Logger { return slog.New(slog.NewTextHandler(&out, nil)) })), noHandlers())
 	app.RequireStart().RequireStop()

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/fx"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -34,22 +35,22 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 		"before the bus":                {before: fail},
 		"after the bus":                 {after: fail},
 		"the bus itself, storage":       {method: "Check", err: broken},
-		"the bus itself, half way":      {method: joinInbox, err: broken},
-		"the bus itself, as time is up": {method: joinInbox, err: errSilent, late: true},
+		"the bus itself, half way":      {method: testrig.JoinInbox, err: broken},
+		"the bus itself, as time is up": {method: testrig.JoinInbox, err: testrig.ErrSilent, late: true},
 		"a constructor":                 {after: fx.Invoke(func() error { return broken })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				f := &faults{}
-				store := f.wrap(newStore())
-				queue := newQueue()
+				f := &testrig.Faults{}
+				store := f.Wrap(testrig.NewStore())
+				queue := testrig.NewQueue()
 				closed := false
 				var bus *cap.Bus
-				var j *journal
+				var j *testrig.Journal
 				app := func(before, after fx.Option) *fx.App {
 					return fx.New(fx.NopLogger, options(), fx.StartTimeout(10*time.Second),
-						fx.Provide(newJournal, quietLogger, cap.Module,
+						fx.Provide(testrig.NewJournal, quietLogger, cap.Module,
 							func() transport.Transport { return queue },
 							func(lc fx.Lifecycle) storage.Storage {
 								closed = false
@@ -57,11 +58,11 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 								return store
 							}),
 						fx.Invoke(func(storage.Storage) {}), before,
-						cap.Handlers(func(j *journal) subscribe.Subscription { return subscribe.To("t", j.handler) }),
+						cap.Handlers(func(j *testrig.Journal) subscribe.Subscription { return subscribe.To("t", j.Handler) }),
 						after, fx.Populate(&bus, &j))
 				}
 				none := fx.Options()
-				f.set(c.err, c.method)
+				f.Set(c.err, c.method)
 				first := app(or(c.before, none), or(c.after, none))
 				err := errors.Join(first.Err(), started(first))
 				if err == nil || !c.late && !strings.Contains(err.Error(), broken.Error()) {
@@ -72,7 +73,7 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 				}
 				synctest.Wait()
 
-				f.clear()
+				f.Clear()
 				second := app(none, none)
 				if err := started(second); err != nil {
 					t.Fatal(err)
@@ -80,8 +81,8 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 				if err := bus.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 					t.Error(err)
 				}
-				elapse(time.Second)
-				if got := j.all(); len(got) != 1 {
+				testrig.Elapse(time.Second)
+				if got := j.All(); len(got) != 1 {
 					t.Errorf("the next application handled %v", got)
 				}
 				if err := second.Stop(t.Context()); err != nil {

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/fx/fxtest"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -28,7 +29,7 @@ func adapters() fx.Option {
 		func() storage.Storage { return memstore.New(memstore.Config{}) },
 		func() transport.Transport { return memqueue.New(memqueue.Config{}) },
 		quietLogger,
-		newJournal,
+		testrig.NewJournal,
 	)
 }
 
@@ -42,15 +43,15 @@ func TestModuleIsAConstructor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var bus *cap.Bus
 		var publisher cap.Publisher
-		var j *journal
+		var j *testrig.Journal
 		app := fxtest.New(t, options(), adapters(), fx.Provide(cap.Module), cap.Handlers(
-			func(j *journal) subscribe.Subscription { return subscribe.To("one", j.handler) },
-			func(j *journal) []subscribe.Subscription {
-				return []subscribe.Subscription{subscribe.To("two", j.handler), subscribe.To("three", j.handler)}
+			func(j *testrig.Journal) subscribe.Subscription { return subscribe.To("one", j.Handler) },
+			func(j *testrig.Journal) []subscribe.Subscription {
+				return []subscribe.Subscription{subscribe.To("two", j.Handler), subscribe.To("three", j.Handler)}
 			},
-			func(j *journal) (subscribe.Subscription, error) { return subscribe.To("four", j.handler), nil },
-			func(j *journal) ([]subscribe.Subscription, error) {
-				return []subscribe.Subscription{subscribe.To("five", j.handler), subscribe.ToBatch("batch", j.batches)}, nil
+			func(j *testrig.Journal) (subscribe.Subscription, error) { return subscribe.To("four", j.Handler), nil },
+			func(j *testrig.Journal) ([]subscribe.Subscription, error) {
+				return []subscribe.Subscription{subscribe.To("five", j.Handler), subscribe.ToBatch("batch", j.Batches)}, nil
 			},
 		), fx.Populate(&bus, &publisher, &j))
 		app.RequireStart()
@@ -63,8 +64,8 @@ func TestModuleIsAConstructor(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		elapse(time.Second)
-		if got := j.sorted(); !slices.Equal(got, topics) {
+		testrig.Elapse(time.Second)
+		if got := j.Sorted(); !slices.Equal(got, topics) {
 			t.Errorf("handled %v, want %v", got, topics)
 		}
 		app.RequireStop()
@@ -76,22 +77,22 @@ func TestTheBusOutlivesTheStartContextOfFx(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var bus *cap.Bus
-		var j *journal
+		var j *testrig.Journal
 		app := fx.New(options(), adapters(), fx.NopLogger, fx.Provide(cap.Module),
-			cap.Handlers(func(j *journal) subscribe.Subscription { return subscribe.To("t", j.handler) }),
+			cap.Handlers(func(j *testrig.Journal) subscribe.Subscription { return subscribe.To("t", j.Handler) }),
 			fx.Populate(&bus, &j))
 		ctx, cancel := context.WithTimeout(t.Context(), app.StartTimeout())
 		if err := app.Start(ctx); err != nil {
 			t.Fatal(err)
 		}
-		elapse(app.StartTimeout() + 5*time.Second)
+		testrig.Elapse(app.StartTimeout() + 5*time.Second)
 		cancel()
-		elapse(40 * time.Second)
+		testrig.Elapse(40 * time.Second)
 		if err := bus.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 			t.Fatal(err)
 		}
-		elapse(time.Second)
-		if got := j.all(); len(got) != 1 {
+		testrig.Elapse(time.Second)
+		if got := j.All(); len(got) != 1 {
 			t.Errorf("handled %v after a minute, want the message", got)
 		}
 		if err := app.Stop(t.Context()); err != nil {
@@ -115,16 +116,16 @@ func TestHandlersAloneStartTheBus(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var queue transport.Transport
-		var j *journal
+		var j *testrig.Journal
 		app := fxtest.New(t, options(), adapters(), fx.Provide(cap.Module),
-			cap.Handlers(func(j *journal) subscribe.Subscription { return subscribe.To("t", j.handler) }),
+			cap.Handlers(func(j *testrig.Journal) subscribe.Subscription { return subscribe.To("t", j.Handler) }),
 			fx.Populate(&queue, &j))
 		app.RequireStart()
 		if n := queue.(*memqueue.Queue).Inject(&cap.Message{Topic: "t", Body: []byte(`"m"`)}); n != 1 {
 			t.Errorf("%d groups take the topic, want 1", n)
 		}
-		elapse(time.Second)
-		if got := j.all(); len(got) != 1 {
+		testrig.Elapse(time.Second)
+		if got := j.All(); len(got) != 1 {
 			t.Errorf("handled %v", got)
 		}
 		app.RequireStop()
@@ -154,7 +155,7 @@ func TestTheBusStopsFirst(t *testing.T) {
 			cap.Handlers(func(s *service) subscribe.Subscription {
 				return subscribe.To("t", func(context.Context, string) error {
 					close(started)
-					pause(5 * time.Second)
+					testrig.Pause(5 * time.Second)
 					if s.closed {
 						return errors.New("the service is closed")
 					}
@@ -230,12 +231,12 @@ func TestErrorsOfTheModuleNameTheField(t *testing.T) {
 
 func TestTheSubscriptionsOfTheOptionsAreNotChanged(t *testing.T) {
 	t.Parallel()
-	j := newJournal()
+	j := testrig.NewJournal()
 	own := make([]subscribe.Subscription, 1, 10)
-	own[0] = subscribe.To("own", j.handler)
+	own[0] = subscribe.To("own", j.Handler)
 	opts := cap.Options{Registry: &subscribe.Registry{}, Subscriptions: own}
 	app := fxtest.New(t, fx.Supply(opts), adapters(), fx.Provide(cap.Module),
-		cap.Handlers(func() subscribe.Subscription { return subscribe.To("more", j.handler) }))
+		cap.Handlers(func() subscribe.Subscription { return subscribe.To("more", j.Handler) }))
 	app.RequireStart().RequireStop()
 	if spare := own[:2]; spare[1].String() != `""` { //nolint:gosec // its capacity is 10
 		t.Errorf("Module wrote %s into the caller's slice", spare[1])
@@ -245,16 +246,16 @@ func TestTheSubscriptionsOfTheOptionsAreNotChanged(t *testing.T) {
 // shop publishes, and handles.
 type shop struct {
 	publisher cap.Publisher
-	journal   *journal
+	journal   *testrig.Journal
 }
 
 func (s *shop) placed(ctx context.Context, m string) error {
-	s.journal.add(m)
+	s.journal.Add(m)
 	return s.publisher.Publish(ctx, nil, "charged", m)
 }
 
 func (s *shop) charged(_ context.Context, m string) error {
-	s.journal.add("charged " + m)
+	s.journal.Add("charged " + m)
 	return nil
 }
 
@@ -265,7 +266,7 @@ func TestAHandlerMayPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s *shop
 		app := fxtest.New(t, options(), adapters(),
-			fx.Provide(cap.Module, func(p cap.Publisher, j *journal) *shop { return &shop{p, j} }),
+			fx.Provide(cap.Module, func(p cap.Publisher, j *testrig.Journal) *shop { return &shop{p, j} }),
 			cap.Handlers(func(s *shop) subscribe.Subscription { return subscribe.To("placed", s.placed) }),
 			cap.Handlers(func(s *shop) []subscribe.Subscription {
 				return []subscribe.Subscription{subscribe.To("charged", s.charged)}
@@ -275,8 +276,8 @@ func TestAHandlerMayPublish(t *testing.T) {
 		if err := s.publisher.Publish(t.Context(), cap.NoTx, "placed", "1"); err != nil {
 			t.Error(err)
 		}
-		elapse(time.Second)
-		if got := s.journal.all(); !slices.Equal(got, []string{"1", "charged 1"}) {
+		testrig.Elapse(time.Second)
+		if got := s.journal.All(); !slices.Equal(got, []string{"1", "charged 1"}) {
 			t.Errorf("handled %v", got)
 		}
 		app.RequireStop()

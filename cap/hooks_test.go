@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
@@ -22,7 +23,7 @@ import (
 func TestPublishingSeesABatchOnceAfterPublish(t *testing.T) {
 	t.Parallel()
 	var calls []string
-	r := newRig(t, cap.Options{SendTrace: &processor.Trace{
+	r := testrig.New(t, cap.Options{SendTrace: &processor.Trace{
 		Publish: func(_ context.Context, m *cap.Message) { calls = append(calls, "publish "+m.Topic) },
 		Publishing: func(_ context.Context, msgs []*cap.Message) func(error) {
 			calls = append(calls, "publishing "+msgs[0].Topic+msgs[1].Topic)
@@ -57,14 +58,14 @@ func TestHeadersAddedByPublishingAreChecked(t *testing.T) {
 		{"large", strings.Repeat("x", 1024), false},
 	} {
 		var result error
-		r := newRig(t, cap.Options{MaxHeaderBytes: 1024, SendTrace: &processor.Trace{
+		r := testrig.New(t, cap.Options{MaxHeaderBytes: 1024, SendTrace: &processor.Trace{
 			Publishing: func(_ context.Context, msgs []*cap.Message) func(error) {
 				msgs[1].Headers[c.name] = c.value
 				return func(err error) { result = err }
 			},
 		}})
 		err := r.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "a", Msg: 1}, cap.Outgoing{Topic: "b", Msg: 2, Opts: []cap.PublishOption{cap.WithKey("k")}})
-		rows := r.store.Records(storage.Outbox)
+		rows := r.Store.Records(storage.Outbox)
 		if !c.valid {
 			if err == nil || !strings.Contains(err.Error(), "message 1 (b)") || !errors.Is(err, result) || len(rows) != 0 {
 				t.Errorf("header %q: error %v, the hook got %v, %d rows", c.name, err, result, len(rows))
@@ -82,7 +83,7 @@ func TestHeadersAddedByPublishingAreChecked(t *testing.T) {
 
 func TestAHookMayAddAKeyHeader(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{SendTrace: &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers[transport.HeaderKey] = "k" }}})
+	r := testrig.New(t, cap.Options{SendTrace: &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers[transport.HeaderKey] = "k" }}})
 	if err := r.Publish(t.Context(), cap.NoTx, "order", 1); err != nil {
 		t.Error(err)
 	}
@@ -90,14 +91,14 @@ func TestAHookMayAddAKeyHeader(t *testing.T) {
 
 func TestAPublishHookCannotReplaceAMessage(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{SendTrace: &processor.Trace{Publishing: func(_ context.Context, msgs []*cap.Message) func(error) {
+	r := testrig.New(t, cap.Options{SendTrace: &processor.Trace{Publishing: func(_ context.Context, msgs []*cap.Message) func(error) {
 		*msgs[0] = cap.Message{}
 		return func(error) { panic("a faulty hook") }
 	}}})
 	if err := r.Publish(t.Context(), cap.NoTx, "order", 1); err != nil {
 		t.Fatal(err)
 	}
-	row := r.store.Records(storage.Outbox)[0]
+	row := r.Store.Records(storage.Outbox)[0]
 	if headers, err := wire.DecodeHeaders(row.Headers); err != nil || headers[transport.HeaderTopic] != "order" || string(row.Body) != "1" {
 		t.Errorf("stored the headers %v and the body %q, %v", headers, row.Body, err)
 	}
@@ -112,12 +113,12 @@ func (refusingTransport) Validate(m *transport.Message) error {
 
 func TestTheTransportValidatesAMessageAfterTheHooks(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{
+	r := testrig.New(t, cap.Options{
 		Transport: refusingTransport{memqueue.New(memqueue.Config{})},
 		SendTrace: &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers["tenant"] = "from-hook" }},
 	})
 	err := r.Publish(t.Context(), cap.NoTx, "order", 1)
-	if rows := r.store.Records(storage.Outbox); err == nil || !strings.Contains(err.Error(), "refused from-hook") || len(rows) != 0 {
+	if rows := r.Store.Records(storage.Outbox); err == nil || !strings.Contains(err.Error(), "refused from-hook") || len(rows) != 0 {
 		t.Errorf("error %v, %d rows", err, len(rows))
 	}
 }
@@ -126,7 +127,7 @@ func TestHooksNeedNoCallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := &steps{}
-		r := newRig(t, cap.Options{
+		r := testrig.New(t, cap.Options{
 			SendTrace: &processor.Trace{Publishing: func(context.Context, []*cap.Message) func(error) { panic("a faulty hook") }},
 			HandleTrace: &subscribe.Trace{Handle: func(ctx context.Context, _ subscribe.Info) (context.Context, func(error)) {
 				return context.WithValue(ctx, spanKey{}, "hook"), nil
@@ -134,7 +135,7 @@ func TestHooksNeedNoCallback(t *testing.T) {
 		}, subscribe.To("order", func(ctx context.Context, _ int) error {
 			j.add("handler in %v", ctx.Value(spanKey{}))
 			return nil
-		}, subscribe.Group("g"))).start(t)
+		}, subscribe.Group("g"))).Started(t)
 		if err := r.Publish(t.Context(), cap.NoTx, "order", 1); err != nil {
 			t.Fatal(err)
 		}

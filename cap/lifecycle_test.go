@@ -1,7 +1,6 @@
 package cap_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -22,8 +22,8 @@ import (
 
 func TestStartAndStopUnderStress(t *testing.T) {
 	t.Parallel()
-	j := newJournal()
-	r := newRig(t, cap.Options{}, subscribe.To("t", j.handler))
+	j := testrig.NewJournal()
+	r := testrig.New(t, cap.Options{}, subscribe.To("t", j.Handler))
 	var all sync.WaitGroup
 	for range 10 {
 		all.Go(func() {
@@ -42,13 +42,13 @@ func TestStartAndStopUnderStress(t *testing.T) {
 		})
 	}
 	all.Wait()
-	r.start(t)
-	j.wait(t, 200)
+	r.Started(t)
+	j.Wait(t, 200)
 }
 
 func TestStartOfARunningBusIsErrStarted(t *testing.T) {
 	t.Parallel()
-	r := running(t, cap.Options{})
+	r := testrig.Running(t, cap.Options{})
 	if err := r.Start(t.Context()); !errors.Is(err, cap.ErrStarted) {
 		t.Errorf("Start: %v, want ErrStarted", err)
 	}
@@ -56,7 +56,7 @@ func TestStartOfARunningBusIsErrStarted(t *testing.T) {
 
 func TestStopOfAStoppedBusDoesNothing(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
+	r := testrig.New(t, cap.Options{})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, ctx := range []context.Context{t.Context(), ended} {
@@ -64,7 +64,7 @@ func TestStopOfAStoppedBusDoesNothing(t *testing.T) {
 			t.Errorf("Stop before Start: %v", err)
 		}
 	}
-	r.start(t)
+	r.Started(t)
 	var all sync.WaitGroup
 	for range 10 {
 		all.Go(func() {
@@ -80,9 +80,9 @@ func TestConcurrentStopsReturnAfterShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		started, over := make(chan struct{}), false
-		r := newRig(t, cap.Options{}, subscribe.To("t", func(context.Context, string) error {
+		r := testrig.New(t, cap.Options{}, subscribe.To("t", func(context.Context, string) error {
 			close(started)
-			pause(5 * time.Second)
+			testrig.Pause(5 * time.Second)
 			over = true
 			return nil
 		}))
@@ -108,15 +108,15 @@ func TestConcurrentStopsReturnAfterShutdown(t *testing.T) {
 func TestRunStartsAndStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
-		r := newRig(t, cap.Options{}, subscribe.To("t", j.handler))
+		j := testrig.NewJournal()
+		r := testrig.New(t, cap.Options{}, subscribe.To("t", j.Handler))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- r.Run(ctx) }()
 		if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 			t.Fatal(err)
 		}
-		j.wait(t, 1)
+		j.Wait(t, 1)
 		cancel()
 		if err := <-done; err != nil {
 			t.Errorf("Run: %v", err)
@@ -133,26 +133,26 @@ func TestRunStartsAndStops(t *testing.T) {
 func TestTheContextOfStartDoesNotEndTheLoops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
+		j := testrig.NewJournal()
 		var ended error
-		r := newRig(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, s string) error {
+		r := testrig.New(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, s string) error {
 			_, deadline := ctx.Deadline()
 			if ended = context.Cause(ctx); deadline {
 				ended = errors.New("it has a deadline")
 			}
-			return j.handler(ctx, s)
+			return j.Handler(ctx, s)
 		}))
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		if err := r.Start(ctx); err != nil {
 			t.Fatal(err)
 		}
-		elapse(20 * time.Second)
+		testrig.Elapse(20 * time.Second)
 		cancel()
-		elapse(40 * time.Second)
+		testrig.Elapse(40 * time.Second)
 		if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 			t.Fatal(err)
 		}
-		j.wait(t, 1)
+		j.Wait(t, 1)
 		if ended != nil {
 			t.Errorf("the context of the handler: %v", ended)
 		}
@@ -165,22 +165,22 @@ func TestTheContextOfStartDoesNotEndTheLoops(t *testing.T) {
 func TestAFailedStartLeavesTheBusAsItWas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
+		j := testrig.NewJournal()
 		errDown := errors.New("database unavailable")
 		reg := &subscribe.Registry{}
-		f := &faults{}
-		r := newRig(t, cap.Options{Storage: f.wrap(newStore()), Registry: reg}, subscribe.To("t", j.handler))
-		f.set(errDown, "Check")
+		f := &testrig.Faults{}
+		r := testrig.New(t, cap.Options{Storage: f.Wrap(testrig.NewStore()), Registry: reg}, subscribe.To("t", j.Handler))
+		f.Set(errDown, "Check")
 		if err := r.Start(t.Context()); !errors.Is(err, errDown) || !strings.HasPrefix(err.Error(), "cap: start: storage: ") {
 			t.Errorf("Start: %v, want that of the storage", err)
 		}
-		f.clear()
-		f.set(errDown, joinInbox)
+		f.Clear()
+		f.Set(errDown, testrig.JoinInbox)
 		if err := r.Start(t.Context()); !errors.Is(err, errDown) {
 			t.Errorf("Start: %v, want that of the storage", err)
 		}
-		f.clear()
-		if err := reg.Add(subscribe.To("other", j.handler)); err != nil {
+		f.Clear()
+		if err := reg.Add(subscribe.To("other", j.Handler)); err != nil {
 			t.Errorf("the registry was not given back: %v", err)
 		}
 		if err := r.Stop(t.Context()); err != nil {
@@ -192,7 +192,7 @@ func TestAFailedStartLeavesTheBusAsItWas(t *testing.T) {
 		if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 			t.Fatal(err)
 		}
-		j.wait(t, 1)
+		j.Wait(t, 1)
 		if err := r.Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -204,7 +204,7 @@ func TestCancelledStartLeavesNoLiveInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		left := 0
-		r := newRig(t, cap.Options{Storage: faultstore.Wrap(newStore(), faultstore.Hooks{
+		r := testrig.New(t, cap.Options{Storage: faultstore.Wrap(testrig.NewStore(), faultstore.Hooks{
 			Before: func(_ context.Context, c faultstore.Call) error {
 				if c.Method == "Join" && c.Box == storage.Inbox { // the outbox has joined before
 					cancel()
@@ -244,16 +244,16 @@ func TestNewReportsEveryProblem(t *testing.T) {
 
 func TestStartRefusesSubscriptionsThatCannotBeServedNamingThemAll(t *testing.T) {
 	t.Parallel()
-	j := newJournal()
+	j := testrig.NewJournal()
 	reg := &subscribe.Registry{}
-	if err := reg.Add(subscribe.To("a", j.handler)); err != nil {
+	if err := reg.Add(subscribe.To("a", j.Handler)); err != nil {
 		t.Fatal(err)
 	}
-	r := newRig(t, cap.Options{Registry: reg},
-		subscribe.To("a", j.handler, subscribe.Group("test")), // the default group
-		subscribe.To("b", j.handler, subscribe.Group(strings.Repeat("g", 253))),
-		subscribe.To("c.*", j.handler))
-	noWildcards := r.again(t, cap.Options{Transport: limited{r.queue}}, subscribe.To("c.*", j.handler))
+	r := testrig.New(t, cap.Options{Registry: reg},
+		subscribe.To("a", j.Handler, subscribe.Group("test")), // the default group
+		subscribe.To("b", j.Handler, subscribe.Group(strings.Repeat("g", 253))),
+		subscribe.To("c.*", j.Handler))
+	noWildcards := r.Again(t, cap.Options{Transport: testrig.Limited{Queue: r.Queue}}, subscribe.To("c.*", j.Handler))
 	err := r.Start(t.Context())
 	if err == nil {
 		t.Fatal("Start: no error")
@@ -273,28 +273,28 @@ func TestStartRefusesSubscriptionsThatCannotBeServedNamingThemAll(t *testing.T) 
 
 func TestOnlyOneDestinationAVersion(t *testing.T) {
 	t.Parallel()
-	r := running(t, cap.Options{})
-	other := r.again(t, cap.Options{Transport: elsewhere{r.queue}})
+	r := testrig.Running(t, cap.Options{})
+	other := r.Again(t, cap.Options{Transport: testrig.Elsewhere{Queue: r.Queue}})
 	if err := other.Start(t.Context()); !errors.Is(err, storage.ErrDestination) {
 		t.Errorf("Start beside an instance with another destination: %v, want storage.ErrDestination", err)
 	}
-	v2 := r.again(t, cap.Options{Transport: elsewhere{r.queue}, Version: "v2"})
-	v2.start(t)
+	v2 := r.Again(t, cap.Options{Transport: testrig.Elsewhere{Queue: r.Queue}, Version: "v2"})
+	v2.Started(t)
 }
 
 func TestStartAndStopAreLogged(t *testing.T) {
 	t.Parallel()
-	var out lockedBuffer
-	j := newJournal()
-	r := newRig(t, cap.Options{Logger: slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))},
-		subscribe.To("t", j.handler, subscribe.Group("files")))
+	var out testrig.LockedBuffer
+	j := testrig.NewJournal()
+	r := testrig.New(t, cap.Options{Logger: slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))},
+		subscribe.To("t", j.Handler, subscribe.Group("files")))
 	if err := r.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Publish(t.Context(), cap.NoTx, "t", "a payload"); err != nil {
 		t.Fatal(err)
 	}
-	j.wait(t, 1)
+	j.Wait(t, 1)
 	if err := r.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -314,23 +314,6 @@ func TestStartAndStopAreLogged(t *testing.T) {
 	}
 }
 
-type lockedBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
 // versions is a transport whose destination depends on the version.
 type versions map[string]*memqueue.Queue
 
@@ -347,13 +330,13 @@ func (versions) Traits() transport.Traits    { return transport.Traits{Name: "ve
 func TestTransportLearnsTheVersion(t *testing.T) {
 	t.Parallel()
 	v := versions{"v1": memqueue.New(memqueue.Config{}), "v2": memqueue.New(memqueue.Config{})}
-	j := newJournal()
-	r := running(t, cap.Options{Transport: v, Version: "v2"}, subscribe.To("t", j.handler))
+	j := testrig.NewJournal()
+	r := testrig.Running(t, cap.Options{Transport: v, Version: "v2"}, subscribe.To("t", j.Handler))
 	v["v2"].Record(1)
 	if err := r.Publish(t.Context(), cap.NoTx, "t", "x"); err != nil {
 		t.Fatal(err)
 	}
-	j.wait(t, 1)
+	j.Wait(t, 1)
 	if n := len(v["v2"].Sent()); n != 1 {
 		t.Errorf("%d messages went to the transport of version v2, want 1", n)
 	}

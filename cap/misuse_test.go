@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -79,8 +80,8 @@ func TestMisuseOfPublishIsAClearErrorAndTheTransactionStaysUsable(t *testing.T) 
 	for _, c := range misuses() {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t, cap.Options{MaxBodySize: 1000})
-			tx := r.begin(t.Context(), t)
+			r := testrig.New(t, cap.Options{MaxBodySize: 1000})
+			tx := r.BeginTx(t.Context(), t)
 			for how, err := range map[string]error{
 				"Publish": r.Publish(t.Context(), tx, c.topic, c.msg, c.opts...),
 				"NoTx":    r.Publish(t.Context(), cap.NoTx, c.topic, c.msg, c.opts...),
@@ -108,7 +109,7 @@ func TestMisuseOfPublishIsAClearErrorAndTheTransactionStaysUsable(t *testing.T) 
 			if err := tx.Commit(); err != nil {
 				t.Fatal(err)
 			}
-			if row := r.row(t, storage.Outbox); row.Topic != "good" {
+			if row := r.Row(t, storage.Outbox); row.Topic != "good" {
 				t.Errorf("row of topic %q, want only the good one", row.Topic)
 			}
 		})
@@ -117,20 +118,20 @@ func TestMisuseOfPublishIsAClearErrorAndTheTransactionStaysUsable(t *testing.T) 
 
 func TestMisuseOfTheTransactionIsAClearError(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
-	done := r.begin(t.Context(), t)
+	r := testrig.New(t, cap.Options{})
+	done := r.BeginTx(t.Context(), t)
 	if err := done.Rollback(); err != nil {
 		t.Fatal(err)
 	}
 	cut, cancel := context.WithCancel(t.Context())
-	cutTx := r.begin(cut, t)
+	cutTx := r.BeginTx(cut, t)
 	cancel()
 	foreign, err := memstore.New(memstore.Config{}).Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if recs := r.store.Records(storage.Outbox); len(recs) != 0 {
+		if recs := r.Store.Records(storage.Outbox); len(recs) != 0 {
 			t.Errorf("%d rows, want none", len(recs))
 		}
 	})
@@ -170,8 +171,8 @@ func TestMisuseOfTheTransactionIsAClearError(t *testing.T) {
 
 func TestPublishWithACancelledContextIsAnError(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
-	tx := r.begin(t.Context(), t)
+	r := testrig.New(t, cap.Options{})
+	tx := r.BeginTx(t.Context(), t)
 	why := errors.New("the client has gone")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(why)
@@ -187,14 +188,14 @@ func TestPublishWithACancelledContextIsAnError(t *testing.T) {
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	if row := r.row(t, storage.Outbox); string(row.Body) != "2" {
+	if row := r.Row(t, storage.Outbox); string(row.Body) != "2" {
 		t.Errorf("row with body %s, want only the second", row.Body)
 	}
 }
 
 func TestPublishManyWithoutMessagesDoesNothing(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
+	r := testrig.New(t, cap.Options{})
 	if err := r.PublishMany(t.Context(), nil); err != nil {
 		t.Error(err)
 	}
@@ -202,8 +203,8 @@ func TestPublishManyWithoutMessagesDoesNothing(t *testing.T) {
 
 func TestLimitsOfTheTransportAreCheckedBeforeSQL(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
-	small := r.again(t, cap.Options{Transport: limited{r.queue}})
+	r := testrig.New(t, cap.Options{})
+	small := r.Again(t, cap.Options{Transport: testrig.Limited{Queue: r.Queue}})
 	err := small.Publish(t.Context(), cap.NoTx, "a.long.topic", 1)
 	if err == nil || !strings.Contains(err.Error(), "topic has 12 bytes; transport limited allows 10") {
 		t.Errorf("long topic: %v", err)
@@ -212,14 +213,14 @@ func TestLimitsOfTheTransportAreCheckedBeforeSQL(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "32 bytes; at most 20 are allowed (transport limited)") {
 		t.Errorf("large body: %v", err)
 	}
-	if recs := r.store.Records(storage.Outbox); len(recs) != 0 {
+	if recs := r.Store.Records(storage.Outbox); len(recs) != 0 {
 		t.Errorf("%d rows, want none", len(recs))
 	}
 }
 
 func TestAnErrorOfTheCodecKeepsItsType(t *testing.T) {
 	t.Parallel()
-	err := newRig(t, cap.Options{}).Publish(t.Context(), cap.NoTx, "t", make(chan int))
+	err := testrig.New(t, cap.Options{}).Publish(t.Context(), cap.NoTx, "t", make(chan int))
 	var unsupported *json.UnsupportedTypeError
 	if !errors.As(err, &unsupported) {
 		t.Errorf("Publish: %v, want a *json.UnsupportedTypeError in it", err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -24,18 +25,9 @@ type productDeleted struct {
 
 type wrapper[T any] struct{ V T }
 
-func headersOf(t *testing.T, rec *storage.Record) map[string]string {
-	t.Helper()
-	h := map[string]string{}
-	if err := json.Unmarshal(rec.Headers, &h); err != nil {
-		t.Fatal(err)
-	}
-	return h
-}
-
 func TestHeadersOfAPublishedMessage(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{TopicNamePrefix: "shop"})
+	r := testrig.New(t, cap.Options{TopicNamePrefix: "shop"})
 	id := cap.NewID()
 	before := time.Now()
 	err := r.Publish(t.Context(), cap.NoTx, "product.deleted", &productDeleted{7},
@@ -43,11 +35,11 @@ func TestHeadersOfAPublishedMessage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rec := r.row(t, storage.Outbox)
+	rec := r.Row(t, storage.Outbox)
 	if rec.Topic != "shop.product.deleted" || string(rec.Body) != `{"id":7}` || rec.ID.String() != id {
 		t.Errorf("row: topic %s, body %s, id %s", rec.Topic, rec.Body, rec.ID)
 	}
-	h := headersOf(t, rec)
+	h := testrig.HeadersOf(t, rec)
 	sent, err := time.Parse(time.RFC3339Nano, h["cap-senttime"])
 	if err != nil || sent.Before(before.Add(-time.Second)) || sent.Location() != time.UTC {
 		t.Errorf("cap-senttime is %q, want RFC 3339 in UTC, now", h["cap-senttime"])
@@ -71,11 +63,11 @@ func TestTypeHeaderHasNoPackagePath(t *testing.T) {
 		"wrapper":        wrapper[productDeleted]{},
 		"RawMessage":     json.RawMessage("1"),
 	} {
-		r := newRig(t, cap.Options{})
+		r := testrig.New(t, cap.Options{})
 		if err := r.Publish(t.Context(), cap.NoTx, "t", msg); err != nil {
 			t.Fatal(err)
 		}
-		if got := headersOf(t, r.row(t, storage.Outbox))["cap-msg-type"]; got != want {
+		if got := testrig.HeadersOf(t, r.Row(t, storage.Outbox))["cap-msg-type"]; got != want {
 			t.Errorf("type of %T is %q, want %q", msg, got, want)
 		}
 	}
@@ -83,7 +75,7 @@ func TestTypeHeaderHasNoPackagePath(t *testing.T) {
 
 func TestLongestTopicAndBodyAreTaken(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{MaxBodySize: 1000, MaxHeaders: 7, TopicNamePrefix: "abc"})
+	r := testrig.New(t, cap.Options{MaxBodySize: 1000, MaxHeaders: 7, TopicNamePrefix: "abc"})
 	topic := strings.Repeat("t", 251) // 255 with prefix and dot
 	if err := r.Publish(t.Context(), cap.NoTx, topic, strings.Repeat("x", 998), cap.WithHeader("a", "b")); err != nil {
 		t.Error(err)
@@ -95,7 +87,7 @@ func TestLongestTopicAndBodyAreTaken(t *testing.T) {
 
 func TestPublishManyWritesAllOrNone(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
+	r := testrig.New(t, cap.Options{})
 	known := cap.NewID()
 	if err := r.Publish(t.Context(), cap.NoTx, "t", 0, cap.WithID(known)); err != nil {
 		t.Fatal(err)
@@ -111,21 +103,21 @@ func TestPublishManyWritesAllOrNone(t *testing.T) {
 		if err := r.PublishMany(t.Context(), cap.NoTx, msgs...); err == nil {
 			t.Errorf("%s: no error", name)
 		}
-		r.row(t, storage.Outbox) // still one
+		r.Row(t, storage.Outbox) // still one
 	}
 	if err := r.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "t", Msg: 1}, cap.Outgoing{Topic: "t", Msg: 2}); err != nil {
 		t.Fatal(err)
 	}
-	if recs := r.store.Records(storage.Outbox); len(recs) != 3 || string(recs[1].Body) != "1" || string(recs[2].Body) != "2" {
+	if recs := r.Store.Records(storage.Outbox); len(recs) != 3 || string(recs[1].Body) != "1" || string(recs[2].Body) != "2" {
 		t.Errorf("%d rows, want 3 in order", len(recs))
 	}
 }
 
 func TestAGivenIDIsTakenOnceAndTheTransactionStaysUsable(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
+	r := testrig.New(t, cap.Options{})
 	id := cap.NewID()
-	tx := r.begin(t.Context(), t)
+	tx := r.BeginTx(t.Context(), t)
 	if err := r.Publish(t.Context(), tx, "t", 1, cap.WithID(id)); err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +137,7 @@ func TestAGivenIDIsTakenOnceAndTheTransactionStaysUsable(t *testing.T) {
 		t.Errorf("the same id later: %v, want ErrDuplicate", err)
 	}
 	var bodies []string
-	for _, rec := range r.store.Records(storage.Outbox) {
+	for _, rec := range r.Store.Records(storage.Outbox) {
 		bodies = append(bodies, string(rec.Body))
 	}
 	if !slices.Equal(bodies, []string{"1", "3"}) {
@@ -172,7 +164,7 @@ func TestOptionsCanBeUsedForManyMessages(t *testing.T) {
 		type received struct{ id, corr, tenant, own string }
 		var mu sync.Mutex
 		var got []received
-		r := running(t, cap.Options{}, subscribe.To("t", func(_ context.Context, m *cap.Message) error {
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", func(_ context.Context, m *cap.Message) error {
 			mu.Lock()
 			defer mu.Unlock()
 			h := m.Headers
@@ -187,7 +179,7 @@ func TestOptionsCanBeUsedForManyMessages(t *testing.T) {
 			shared = append(shared, cap.WithHeader(k, v))
 		}
 		msg := &productDeleted{1}
-		inParallel(names("m", 100), func(name string) {
+		inParallel(testrig.Names("m", 100), func(name string) {
 			opts := append(slices.Clone(shared), cap.WithHeader("own", name))
 			if err := r.Publish(t.Context(), cap.NoTx, "t", msg, opts...); err != nil {
 				t.Error(err)
@@ -198,7 +190,7 @@ func TestOptionsCanBeUsedForManyMessages(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		mu.Lock()
 		defer mu.Unlock()
 		ids, owns := map[string]bool{}, map[string]bool{}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -81,7 +82,7 @@ func TestTraceSeesEveryStep(t *testing.T) {
 		opts := j.traced()
 		opts.SucceedMessageExpiredAfter, opts.CollectorCleaningInterval = time.Second, time.Second
 		var runs atomic.Int32
-		r := newRig(t, opts, subscribe.To("order.placed", func(ctx context.Context, _ string) error {
+		r := testrig.New(t, opts, subscribe.To("order.placed", func(ctx context.Context, _ string) error {
 			j.add("handler in %v", ctx.Value(spanKey{}))
 			if runs.Add(1) == 1 {
 				return errors.New("not yet")
@@ -92,7 +93,7 @@ func TestTraceSeesEveryStep(t *testing.T) {
 		if err := r.Publish(ctx, cap.NoTx, "order.placed", "x"); err != nil { // unowned, so it is taken over
 			t.Fatal(err)
 		}
-		r.start(t)
+		r.Started(t)
 		time.Sleep(10 * time.Second)
 		for _, want := range []string{
 			"publish order.placed in request", "out taken over 1", "sent 1 [<nil>]", "out settled order.placed 1 true",
@@ -114,13 +115,13 @@ func TestTraceSeesTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := &steps{}
-		r := newRig(t, j.traced(), subscribe.To("a", func(context.Context, string) error { return nil }, subscribe.Group("g"))).start(t)
-		r.queue.Disconnect()
+		r := testrig.New(t, j.traced(), subscribe.To("a", func(context.Context, string) error { return nil }, subscribe.Group("g"))).Started(t)
+		r.Queue.Disconnect()
 		if err := r.Publish(t.Context(), cap.NoTx, "a", "x"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		r.queue.Reconnect()
+		r.Queue.Reconnect()
 		time.Sleep(5 * time.Second)
 		for _, want := range []string{"breaker open=true", "breaker open=false", "out settled a 1 true"} {
 			if !j.has(want) {
@@ -135,10 +136,10 @@ func TestATransactionalSuccessIsTraced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := &steps{}
-		r := newRig(t, j.traced(), subscribe.To("a", func(ctx context.Context, _ string) error {
+		r := testrig.New(t, j.traced(), subscribe.To("a", func(ctx context.Context, _ string) error {
 			_, err := cap.TxFromContext(ctx)
 			return err
-		}, subscribe.Group("g"))).start(t)
+		}, subscribe.Group("g"))).Started(t)
 		if err := r.Publish(t.Context(), cap.NoTx, "a", "x"); err != nil {
 			t.Fatal(err)
 		}
@@ -155,7 +156,7 @@ func TestHooksThatPanicChangeNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := func() { panic("hook") }
 		var handled atomic.Int32
-		r := newRig(t, cap.Options{
+		r := testrig.New(t, cap.Options{
 			SendTrace: &processor.Trace{
 				Publish:   func(context.Context, *transport.Message) { bad() },
 				Send:      func(context.Context, []*transport.Message) (context.Context, func([]error)) { bad(); return nil, nil },
@@ -173,7 +174,7 @@ func TestHooksThatPanicChangeNothing(t *testing.T) {
 		if err := r.Publish(t.Context(), cap.NoTx, "a", "x"); err != nil {
 			t.Fatal(err)
 		}
-		r.start(t)
+		r.Started(t)
 		time.Sleep(5 * time.Second)
 		if n := handled.Load(); n != 1 {
 			t.Errorf("handled %d times", n)
@@ -184,14 +185,14 @@ func TestHooksThatPanicChangeNothing(t *testing.T) {
 // TestHeadersOfAHookAreChecked as those of the application.
 func TestHeadersOfAHookAreChecked(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{
+	r := testrig.New(t, cap.Options{
 		Transport: memqueue.New(memqueue.Config{}),
 		SendTrace: &processor.Trace{Publish: func(_ context.Context, m *transport.Message) { m.Headers["a\x00b"] = "x" }},
 	})
 	if err := r.Publish(t.Context(), cap.NoTx, "a", "x"); err == nil {
 		t.Error("a header with NUL is published")
 	}
-	if n := len(r.store.Records(storage.Outbox)); n != 0 {
+	if n := len(r.Store.Records(storage.Outbox)); n != 0 {
 		t.Errorf("%d rows", n)
 	}
 }

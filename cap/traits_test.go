@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -23,9 +24,9 @@ func (c *traitsCounter) Traits() transport.Traits {
 func TestPublishReadsTheTraitsOnce(t *testing.T) {
 	t.Parallel()
 	counter := &traitsCounter{Transport: memqueue.New(memqueue.Config{})}
-	r := newRig(t, cap.Options{Transport: counter})
+	r := testrig.New(t, cap.Options{Transport: counter})
 	before := counter.calls.Load()
-	publishNumbers(t, r, "t", 10, 0)
+	testrig.PublishNumbers(t, r, "t", 10, 0)
 	if n := counter.calls.Load() - before; n > 1 {
 		t.Errorf("ten messages read the traits %d times", n)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -24,30 +25,20 @@ func inParallel(names []string, f func(name string)) {
 	all.Wait()
 }
 
-// quoted is how the JSON codec writes the bodies of names.
-func quoted(names []string) []string {
-	var all []string
-	for _, name := range names {
-		all = append(all, fmt.Sprintf("%q", name))
-	}
-	slices.Sort(all)
-	return all
-}
-
 // Case C001: what does not commit leaves no row, reaches no broker and no
 // handler; what commits is handled, once.
 func TestOnlyCommittedMessagesLeave(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
-		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", j.Handler))
 		failed := errors.New("no")
 		inTx := func(ctx context.Context, name string, then func() error) {
 			_ = r.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 				if err := r.Publish(ctx, tx, "t", name); err != nil {
 					t.Error(err)
 				}
-				pause(2 * time.Second) // a bus that polled too early would have seen it
+				testrig.Pause(2 * time.Second) // a bus that polled too early would have seen it
 				return then()
 			})
 		}
@@ -63,11 +54,11 @@ func TestOnlyCommittedMessagesLeave(t *testing.T) {
 				inTx(ctx, name, func() error { cancel(); return nil })
 			},
 			"rolled back": func(name string) {
-				tx := r.begin(t.Context(), t)
+				tx := r.BeginTx(t.Context(), t)
 				if err := r.Publish(t.Context(), tx, "t", name); err != nil {
 					t.Error(err)
 				}
-				pause(2 * time.Second)
+				testrig.Pause(2 * time.Second)
 				if err := tx.Rollback(); err != nil {
 					t.Error(err)
 				}
@@ -75,18 +66,18 @@ func TestOnlyCommittedMessagesLeave(t *testing.T) {
 		}
 		var all sync.WaitGroup
 		for end, f := range ends {
-			all.Go(func() { inParallel(names(end, 100), f) })
+			all.Go(func() { inParallel(testrig.Names(end, 100), f) })
 		}
 		all.Wait()
-		elapse(time.Minute)
-		want := names("committed", 100)
-		if got := j.sorted(); !slices.Equal(got, want) {
+		testrig.Elapse(time.Minute)
+		want := testrig.Names("committed", 100)
+		if got := j.Sorted(); !slices.Equal(got, want) {
 			t.Errorf("handled %d messages, want the 100 committed ones: %v", len(got), got)
 		}
-		if got := r.sent(); !slices.Equal(got, quoted(want)) {
+		if got := r.Sent(); !slices.Equal(got, testrig.Quoted(want)) {
 			t.Errorf("%d messages reached the broker, want the 100 committed ones", len(got))
 		}
-		if recs := r.store.Records(storage.Outbox); len(recs) != 100 {
+		if recs := r.Store.Records(storage.Outbox); len(recs) != 100 {
 			t.Errorf("%d rows, want 100", len(recs))
 		}
 	})
@@ -96,10 +87,10 @@ func TestOnlyCommittedMessagesLeave(t *testing.T) {
 func TestConcurrentTransactionsDoNotMix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
-		r := running(t, cap.Options{}, subscribe.To("#", j.handler))
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("#", j.Handler))
 		var want []string
-		all := names("m", 200)
+		all := testrig.Names("m", 200)
 		for i := 0; i < len(all); i += 2 {
 			for k := range 5 {
 				want = append(want, fmt.Sprint(all[i], "/", k))
@@ -110,7 +101,7 @@ func TestConcurrentTransactionsDoNotMix(t *testing.T) {
 			_, _ = fmt.Sscanf(name, "m-%d", &n)
 			_ = r.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
 				for k := range 5 {
-					pause(time.Duration((n*7+k*13)%11) * time.Millisecond)
+					testrig.Pause(time.Duration((n*7+k*13)%11) * time.Millisecond)
 					if err := r.Publish(ctx, tx, "t."+name, fmt.Sprint(name, "/", k)); err != nil {
 						t.Error(err)
 					}
@@ -121,8 +112,8 @@ func TestConcurrentTransactionsDoNotMix(t *testing.T) {
 				return nil
 			})
 		})
-		elapse(time.Minute)
-		if got := j.sorted(); !slices.Equal(got, want) {
+		testrig.Elapse(time.Minute)
+		if got := j.Sorted(); !slices.Equal(got, want) {
 			t.Errorf("handled %d messages, want just the %d committed ones", len(got), len(want))
 		}
 	})
@@ -132,9 +123,9 @@ func TestConcurrentTransactionsDoNotMix(t *testing.T) {
 func TestAfterATransactionNothingIsSwallowed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
-		r := running(t, cap.Options{}, subscribe.To("#", j.handler))
-		tx := r.begin(t.Context(), t)
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("#", j.Handler))
+		tx := r.BeginTx(t.Context(), t)
 		if err := r.Publish(t.Context(), tx, "t", "first"); err != nil {
 			t.Fatal(err)
 		}
@@ -150,11 +141,11 @@ func TestAfterATransactionNothingIsSwallowed(t *testing.T) {
 		if err := r.Publish(cap.ContextWithTx(t.Context(), tx), nil, "t3", "fourth"); !errors.Is(err, storage.ErrTxDone) {
 			t.Errorf("Publish in a committed transaction of the context: %v, want ErrTxDone", err)
 		}
-		elapse(time.Second)
-		if got := j.sorted(); !slices.Equal(got, []string{"first", "second"}) {
+		testrig.Elapse(time.Second)
+		if got := j.Sorted(); !slices.Equal(got, []string{"first", "second"}) {
 			t.Errorf("handled %v, want first and second", got)
 		}
-		if recs := r.store.Records(storage.Outbox); len(recs) != 2 {
+		if recs := r.Store.Records(storage.Outbox); len(recs) != 2 {
 			t.Errorf("%d rows, want 2", len(recs))
 		}
 	})
@@ -163,8 +154,8 @@ func TestAfterATransactionNothingIsSwallowed(t *testing.T) {
 // Case C006: the transaction of the context goes wherever the context goes.
 func TestTheTransactionOfTheContextIsJoined(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
-	tx := r.begin(t.Context(), t)
+	r := testrig.New(t, cap.Options{})
+	tx := r.BeginTx(t.Context(), t)
 	ctx := cap.ContextWithTx(t.Context(), tx)
 	timeout, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -186,35 +177,35 @@ func TestTheTransactionOfTheContextIsJoined(t *testing.T) {
 	if err := r.Publish(context.Background(), nil, "t", 1); !errors.Is(err, cap.ErrNoTx) { //nolint:usetesting // a context without the transaction
 		t.Errorf("context without the transaction: %v, want ErrNoTx", err)
 	}
-	if recs := r.store.Records(storage.Outbox); len(recs) != 0 {
+	if recs := r.Store.Records(storage.Outbox); len(recs) != 0 {
 		t.Errorf("%d rows before the commit", len(recs))
 	}
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	if recs := r.store.Records(storage.Outbox); len(recs) != len(ways) {
+	if recs := r.Store.Records(storage.Outbox); len(recs) != len(ways) {
 		t.Errorf("%d rows after the commit, want %d", len(recs), len(ways))
 	}
 }
 
 func TestContextWithNoTxPublishesAtOnce(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{})
+	r := testrig.New(t, cap.Options{})
 	if err := r.Publish(cap.ContextWithTx(t.Context(), cap.NoTx), nil, "t", 1); err != nil {
 		t.Fatal(err)
 	}
-	r.row(t, storage.Outbox)
+	r.Row(t, storage.Outbox)
 }
 
 // Case C013: what a request's context does to its message.
 func TestTheRequestsContextDecidesUntilTheCommit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		j := newJournal()
-		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", j.Handler))
 
 		ctx, cancel := context.WithCancel(t.Context())
-		tx := r.begin(ctx, t)
+		tx := r.BeginTx(ctx, t)
 		if err := r.Publish(ctx, tx, "t", "cut before the commit"); err != nil {
 			t.Fatal(err)
 		}
@@ -224,7 +215,7 @@ func TestTheRequestsContextDecidesUntilTheCommit(t *testing.T) {
 		}
 
 		ctx, cancel = context.WithCancel(t.Context())
-		tx = r.begin(ctx, t)
+		tx = r.BeginTx(ctx, t)
 		if err := r.Publish(ctx, tx, "t", "cut after the commit"); err != nil {
 			t.Fatal(err)
 		}
@@ -238,8 +229,8 @@ func TestTheRequestsContextDecidesUntilTheCommit(t *testing.T) {
 			t.Fatal(err)
 		}
 		cancel()
-		elapse(time.Minute)
-		if got := j.sorted(); !slices.Equal(got, []string{"cut after Publish", "cut after the commit"}) {
+		testrig.Elapse(time.Minute)
+		if got := j.Sorted(); !slices.Equal(got, []string{"cut after Publish", "cut after the commit"}) {
 			t.Errorf("handled %v", got)
 		}
 	})
@@ -248,12 +239,12 @@ func TestTheRequestsContextDecidesUntilTheCommit(t *testing.T) {
 // Cases C015 and C023: every commit is noticed, not just found by the next scan.
 func TestCommitsAreNoticedWithoutTheScan(t *testing.T) {
 	t.Parallel()
-	ways := map[string]func(ctx context.Context, r *rig, name string) error{
-		"InTx": func(ctx context.Context, r *rig, name string) error {
+	ways := map[string]func(ctx context.Context, r *testrig.Rig, name string) error{
+		"InTx": func(ctx context.Context, r *testrig.Rig, name string) error {
 			return r.InTx(ctx, func(ctx context.Context, tx cap.Tx) error { return r.Publish(ctx, tx, "t", name) })
 		},
-		"committed elsewhere": func(ctx context.Context, r *rig, name string) error {
-			tx, err := r.store.Begin(ctx)
+		"committed elsewhere": func(ctx context.Context, r *testrig.Rig, name string) error {
+			tx, err := r.Store.Begin(ctx)
 			if err != nil {
 				return err
 			}
@@ -264,13 +255,15 @@ func TestCommitsAreNoticedWithoutTheScan(t *testing.T) {
 			go func() { done <- tx.Commit() }()
 			return <-done
 		},
-		"context": func(ctx context.Context, r *rig, name string) error {
+		"context": func(ctx context.Context, r *testrig.Rig, name string) error {
 			return r.InTx(ctx, func(ctx context.Context, _ cap.Tx) error { return r.Publish(ctx, nil, "t", name) })
 		},
-		"NoTx": func(ctx context.Context, r *rig, name string) error { return r.Publish(ctx, cap.NoTx, "t", name) },
-		"due time that has passed": func(ctx context.Context, r *rig, name string) error {
+		"NoTx": func(ctx context.Context, r *testrig.Rig, name string) error {
+			return r.Publish(ctx, cap.NoTx, "t", name)
+		},
+		"due time that has passed": func(ctx context.Context, r *testrig.Rig, name string) error {
 			return r.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
-				defer pause(time.Second)
+				defer testrig.Pause(time.Second)
 				return r.Publish(ctx, tx, "t", name, cap.WithDueAt(time.Now().Add(-time.Hour)))
 			})
 		},
@@ -279,15 +272,15 @@ func TestCommitsAreNoticedWithoutTheScan(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				j := newJournal()
-				r := running(t, cap.Options{PollInterval: 10 * time.Minute, FallbackWindow: time.Hour}, subscribe.To("t", j.handler))
-				elapse(time.Second)
+				j := testrig.NewJournal()
+				r := testrig.Running(t, cap.Options{PollInterval: 10 * time.Minute, FallbackWindow: time.Hour}, subscribe.To("t", j.Handler))
+				testrig.Elapse(time.Second)
 				for i := range 3 { // three transactions, one after another
 					if err := way(t.Context(), r, name); err != nil {
 						t.Fatal(err)
 					}
 					begun := time.Now()
-					j.wait(t, i+1)
+					j.Wait(t, i+1)
 					if d := time.Since(begun); d > 100*time.Millisecond {
 						t.Errorf("handled %s after the commit of message %d", d, i+1)
 					}

@@ -3,7 +3,7 @@ package archtest
 func guarantees() []guarantee {
 	return append([]guarantee{{
 		title: "No loss",
-		bus:   []string{"cap.TestPublishBeforeStartAndAfterStopIsSentByTheNextStart", "cap.TestEveryGroupGetsMessagesPublishedDuringBrokerOutage", "internal/consumer.TestWhatCannotBeStoredIsNotAcked"},
+		bus:   []string{"cap/internal/enginetest.TestPublishBeforeStartAndAfterStopIsSentByTheNextStart", "cap/internal/enginetest.TestEveryGroupGetsMessagesPublishedDuringBrokerOutage", "internal/consumer.TestWhatCannotBeStoredIsNotAcked"},
 		storage: proofs{
 			"sqlite":   shown("integration/recovery.TestKilledAtRandomMoments", "integration/recovery.TestC024KilledBeforeItIsSettled/sqlite unavailable", "integration/recovery.TestC121KilledInAHandler"),
 			"postgres": shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestC024KilledBeforeItIsSettled/postgres unavailable", "integration/recovery.TestPostgresRestartsUnderLoad"),
@@ -62,7 +62,7 @@ func guarantees() []guarantee {
 		}),
 	}, {
 		title: "One effect",
-		bus:   []string{"internal/consumer.TestEffectAndSuccessAreAtomic", "internal/consumer.TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce", "cap.TestPublishInAHandlerCommitsWithItsSuccess", "cap.TestReplyAndSuccessAreAtomic", "integration/tracking.TestOneEffectOfManyProcesses", "integration/tx.TestC133HandlerInTransaction", "integration/recovery.TestSwarm"},
+		bus:   []string{"internal/consumer.TestEffectAndSuccessAreAtomic", "internal/consumer.TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce", "cap/internal/enginetest.TestPublishInAHandlerCommitsWithItsSuccess", "cap/internal/enginetest.TestReplyAndSuccessAreAtomic", "integration/tracking.TestOneEffectOfManyProcesses", "integration/tx.TestC133HandlerInTransaction", "integration/recovery.TestSwarm"},
 		storage: stored("inboxtx/commit", "inboxtx/lost", "race/tx-or-takeover").and(proofs{
 			"sqlite":   shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/sqlite", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/sqlite"),
 			"postgres": shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/postgres", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/postgres", "storage/postgres.TestHandlerEndingItsTransactionDoesNotSucceed"),
@@ -72,7 +72,7 @@ func guarantees() []guarantee {
 		}),
 	}, {
 		title: "Order of a key",
-		bus:   []string{"cap.TestKeysAreHandledInOrderThroughFailures", "cap.TestOrderOverInstances", "cap.TestAKeyThatWaitsHoldsUpNoOther", "cap.TestOrderedRequiresTransportSupport"},
+		bus:   []string{"cap/internal/enginetest.TestKeysAreHandledInOrderThroughFailures", "cap/internal/enginetest.TestOrderOverInstances", "cap/internal/enginetest.TestAKeyThatWaitsHoldsUpNoOther", "cap/internal/enginetest.TestOrderedRequiresTransportSupport"},
 		storage: stored("heads/first", "heads/order-of-accept").and(proofs{
 			"sqlite":   shown("integration/ordering.TestNoInversionOnSQLite", "integration/delivery.TestC026Order/sqlite, memqueue"),
 			"postgres": shown("integration/ordering.TestNoInversionOnPostgres", "integration/delivery.TestC026Order/postgres, memqueue", "integration/delivery.TestC110LateCommit/postgres"),
@@ -91,7 +91,7 @@ func guarantees() []guarantee {
 		}),
 	}, {
 		title: "Takeover in time",
-		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestC048LongHandler", "integration/delivery.TestC019ClockStepsBack", "cap.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveCrashesFailPermanently"},
+		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestC048LongHandler", "integration/delivery.TestC019ClockStepsBack", "cap/internal/enginetest.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveCrashesFailPermanently"},
 		storage: stored("takeover/dead", "takeover/live", "takeover/shared").and(proofs{
 			"sqlite":   shown("integration/recovery.TestKilledAtRandomMoments", "integration/tx.TestC020TwoProcesses"),
 			"postgres": shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestMessageThatKillsItsProcess", "integration/drivers.TestAFrozenInstanceBlocksNoLeaseOrQueueLock"),
@@ -116,7 +116,7 @@ func guarantees() []guarantee {
 func moreGuarantees() []guarantee {
 	return []guarantee{{
 		title: "Terminal states are permanent",
-		bus:   []string{"integration/recovery.TestC039FinalStatesStay", "cap.TestAnOutcomeThatIsStoredTwiceIsCountedOnce", "cap.TestARequeueOfEveryState", "internal/engine.TestALeaseExpiresByTheClockBeforeItsTimerFires"},
+		bus:   []string{"integration/recovery.TestC039FinalStatesStay", "cap/internal/enginetest.TestAnOutcomeThatIsStoredTwiceIsCountedOnce", "cap/internal/enginetest.TestARequeueOfEveryState", "internal/engine.TestALeaseExpiresByTheClockBeforeItsTimerFires"},
 		storage: stored("final/succeeded", "final/failed", "settle/not-owned", "race/settle-or-takeover").and(proofs{
 			"postgres": shown("integration/recovery.TestFrozenPastItsLease/postgres/lock=0"),
 			"mysql":    shown("integration/recovery.TestFrozenPastItsLease/mariadb/lock=0"),
@@ -145,7 +145,7 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "Clean stop",
-		bus:   []string{"cap.TestStopReturnsInTimeWhateverAHandlerDoes", "cap.TestStopReturnsInTimeWhateverTheStorageDoes", "cap.TestStopWaitsForRunningHandlers", "cap.TestCommittedMessagesAreSentBeforeAJobEnds", "cap.TestStartAndStopUnderStress", "cap.TestTheBusStopsFirst", "integration/recovery.TestC169QuietStop"},
+		bus:   []string{"cap/internal/enginetest.TestStopReturnsInTimeWhateverAHandlerDoes", "cap/internal/enginetest.TestStopReturnsInTimeWhateverTheStorageDoes", "cap/internal/enginetest.TestStopWaitsForRunningHandlers", "cap/internal/enginetest.TestCommittedMessagesAreSentBeforeAJobEnds", "cap.TestStartAndStopUnderStress", "cap.TestTheBusStopsFirst", "integration/recovery.TestC169QuietStop"},
 		storage: proofs{
 			"sqlite":   shown("integration/recovery.TestStoppedUnderLoad/sqlite", "storage/sqlite.TestCloseLeavesWhatNewWasGiven"),
 			"postgres": shown("integration/recovery.TestStoppedUnderLoad/postgres"),
@@ -161,10 +161,10 @@ func moreGuarantees() []guarantee {
 		}),
 	}, {
 		title: "No silent stall",
-		bus:   []string{"cap.TestHealthReportsEveryFailingMethod", "cap.TestHealthReportsABacklogThatNothingPicksUp", "cap.TestHealthReportsHandlersThatHangOrKeepFailing"},
+		bus:   []string{"cap/internal/enginetest.TestHealthReportsEveryFailingMethod", "cap/internal/enginetest.TestHealthReportsABacklogThatNothingPicksUp", "cap/internal/enginetest.TestHealthReportsHandlersThatHangOrKeepFailing"},
 	}, {
 		title: "No stall by dead connections",
-		bus:   []string{"internal/consumer.TestHangingTransactionTimesOut", "cap.TestStartWithoutReplyTimesOut"},
+		bus:   []string{"internal/consumer.TestHangingTransactionTimesOut", "cap/internal/enginetest.TestStartWithoutReplyTimesOut"},
 		storage: proofs{
 			"sqlite":   exempt("there is no connection that could die"),
 			"postgres": shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/pgpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/pgpool.TestTimedUnansweredConnection", "storage/postgres.TestSessionWithoutAClientEnds"),
@@ -187,17 +187,17 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "The committer waits for no broker",
-		bus:   []string{"cap.TestPublishDoesNotNeedTheBroker", "cap.TestUnavailableBrokerDoesNotFailStart", "cap.TestPublishWhileStoppingLosesNothing"},
+		bus:   []string{"cap/internal/enginetest.TestPublishDoesNotNeedTheBroker", "cap/internal/enginetest.TestUnavailableBrokerDoesNotFailStart", "cap/internal/enginetest.TestPublishWhileStoppingLosesNothing"},
 		storage: proofs{
 			"sqlite":   shown("integration/delivery.TestC028NoTransactionWhileSending/sqlite"),
 			"postgres": shown("integration/delivery.TestC028NoTransactionWhileSending/postgres"),
 			"mysql":    shown("integration/delivery.TestC028NoTransactionWhileSending/mariadb"),
-			"memstore": shown("cap.TestPublishDoesNotNeedTheBroker"),
+			"memstore": shown("cap/internal/enginetest.TestPublishDoesNotNeedTheBroker"),
 			"pgxstore": shown("integration/delivery.TestCommitsContinueWhileASendHangs/pgx"),
 			"mongodb":  shown("integration/delivery.TestCommitsContinueWhileASendHangs/mongodb"),
 		},
 		carrier: proofs{
-			"memqueue":  shown("cap.TestPublishDoesNotNeedTheBroker"),
+			"memqueue":  shown("cap/internal/enginetest.TestPublishDoesNotNeedTheBroker"),
 			"rabbitmq":  shown("integration/delivery.TestRabbitMQ"),
 			"wmadapter": shown("integration/watermill.TestBrokerDiesAndComesBack"),
 			"sqlqueue":  shown("integration/brokers.TestRotatedCredentials/sqlqueue-postgres", "integration/brokers.TestRotatedCredentials/sqlqueue-mariadb"),
@@ -261,7 +261,7 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "Delays",
-		bus:   []string{"cap.TestDelayedMessagesLeaveInTimeAndNotBefore", "cap.TestDelaysHoldAcrossARestart", "cap.TestAMessageIsSentOrCancelled", "integration/delivery.TestC066ManyDueAtOnce"},
+		bus:   []string{"cap/internal/enginetest.TestDelayedMessagesLeaveInTimeAndNotBefore", "cap/internal/enginetest.TestDelaysHoldAcrossARestart", "cap/internal/enginetest.TestAMessageIsSentOrCancelled", "integration/delivery.TestC066ManyDueAtOnce"},
 		storage: stored("append/delay", "append/due-at", "claim/delayed", "operate/cancel-race").and(proofs{
 			"sqlite":   shown("integration/delivery.TestNoDelayedMessageIsEarlyAfterAKill"),
 			"postgres": shown("storage/postgres.TestDatabasesClockDecides", "integration/delivery.TestC071ClockSkew"),
@@ -269,7 +269,7 @@ func moreGuarantees() []guarantee {
 		}),
 	}, {
 		title:   "One callback for a failure",
-		bus:     []string{"cap.TestExactlyOneCallbackForEachFailure", "cap.TestPendingCallbacksSurviveStop", "cap.TestAnOutageOfTheDatabaseRepeatsNoCallback", "internal/consumer.TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackCancelledByStopStaysPending"},
+		bus:     []string{"cap/internal/enginetest.TestExactlyOneCallbackForEachFailure", "cap/internal/enginetest.TestPendingCallbacksSurviveStop", "cap/internal/enginetest.TestAnOutageOfTheDatabaseRepeatsNoCallback", "internal/consumer.TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackCancelledByStopStaysPending"},
 		storage: stored("settle/fail-callback", "takeover/callback-pending", "purge/callback-pending"),
 	}}
 }

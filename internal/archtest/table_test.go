@@ -104,6 +104,8 @@ func table() []row {
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		{pkg: "cap/internal/bustest", testOurs: []string{"*"}},
+		{pkg: "cap/internal/enginetest", testOurs: append([]string{".", "cap", "cap/internal/testrig", "operator", "internal/metadata", "internal/schedule", "storage/memstore", "transport/memqueue", faultstore}, library()...)},
+		{pkg: "cap/internal/testrig", ours: []string{".", "cap", "operator", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue", faultstore}},
 
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage", "internal/*"}},
@@ -120,7 +122,7 @@ func table() []row {
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
 			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/sagabatch", "internal/monitor", "internal/fanout", "internal/consumer/identity", "internal/sqltx/txsession", "internal/sqltx/txlimit"}, library()...),
-			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
+			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore, "cap/internal/testrig"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
 		{
