@@ -49,6 +49,7 @@ func bill(ctx context.Context, db *gorm.DB, o Order) error {
 }
 
 func main() {
+	slog.SetLogLoggerLevel(slog.LevelWarn) // the warnings show the attempts that fail on purpose
 	store, err := sqlite.Open(":memory:", sqlite.Config{})
 	check(err)
 	defer func() { check(store.Close()) }()
@@ -57,7 +58,7 @@ func main() {
 	billed := make(chan string)
 	bus, err := cap.New(cap.Options{
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
-		DefaultGroupName: "billing", Logger: slog.New(slog.DiscardHandler),
+		DefaultGroupName: "billing",
 		Subscriptions: []subscribe.Subscription{
 			subscribe.To("order.placed.with", gormstore.Handle(bill)),
 			subscribe.To("order.placed.without", func(ctx context.Context, o Order) error {

@@ -42,6 +42,7 @@ type RoomBooked struct {
 }
 
 func main() {
+	slog.SetLogLoggerLevel(slog.LevelWarn)
 	dir, err := os.MkdirTemp("", "gocap-cqrs-")
 	if err == nil {
 		err = errors.Join(run(context.Background(), os.Stdout, dir), os.RemoveAll(dir))
@@ -74,7 +75,6 @@ func run(ctx context.Context, out io.Writer, dir string) (err error) {
 	// New: a bus, which sends what stands in the outbox through the same broker.
 	bus, err := cap.New(cap.Options{
 		Storage: store, Transport: wmadapter.New(wmadapter.Config{Name: "gochannel", Publisher: broker, NoQueue: true}),
-		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err

@@ -35,15 +35,21 @@ type way struct {
 func ways(db *gorm.DB) []way {
 	return []way{
 		{"nothing", func(_ context.Context, p Paid) error { return debit(db, "nothing", p.Amount) }, balance},
-		{"absolute", absolute(db), balance},
-		{"mark", mark(db), left},
-		{"insert", insert(db), left},
-		{"precondition", precondition(db), balance},
-		{"optimistic lock", optimistic(db), balance},
+		{"absolute", withoutTx(absolute(db)), balance},
+		{"mark", withoutTx(mark(db)), left},
+		{"insert", withoutTx(insert(db)), left},
+		{"precondition", withoutTx(precondition(db)), balance},
+		{"optimistic lock", withoutTx(optimistic(db)), balance},
 		{"tracker", nil, balance},      // Till, in tracker.go
 		{"business key", nil, balance}, // in businesskey.go
 		{"transactional", gormstore.Handle(transactional), balance},
 	}
+}
+
+// withoutTx declares that a handler means to write outside the inbox transaction, because its
+// writes are safe to repeat. Otherwise gocap warns of each write that survives a failed attempt.
+func withoutTx(next handler) handler {
+	return func(ctx context.Context, p Paid) error { return next(cap.ContextWithTx(ctx, cap.NoTx), p) }
 }
 
 // subscriptions are those of the ways with a handler, and the business key's.
@@ -79,7 +85,6 @@ func run(ctx context.Context, file string) (balances map[string]int, err error) 
 		fx.NopLogger,
 		fx.Supply(cap.Options{
 			Registry: &subscribe.Registry{}, ImmediateRetries: times,
-			Logger: slog.New(slog.DiscardHandler), // most attempts fail, on purpose
 		}, fx.Annotate(tracker, fx.As(new(idempotency.Tracker)))),
 		fx.Supply(store.DB()), // the application's own *gorm.DB, which stays open
 		cap.ProvideStorage(gormstore.New, gormstore.Config{}),
@@ -108,6 +113,7 @@ func run(ctx context.Context, file string) (balances map[string]int, err error) 
 }
 
 func main() {
+	slog.SetLogLoggerLevel(slog.LevelWarn) // the warnings show the attempts that fail on purpose
 	dir, err := os.MkdirTemp("", "idempotent")
 	check(err)
 	defer func() { check(os.RemoveAll(dir)) }()

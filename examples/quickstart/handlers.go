@@ -14,6 +14,7 @@ import (
 
 // Each group gets its own copy of every message and keeps tables of its own. Its two
 // handlers share an order, so a product's deletion waits until its creation is handled.
+// An order holds only within its group, so each group names its own.
 
 // Coupon is a row of group coupon. Nothing in the table keeps a product from
 // having two of them: that a message has its effect exactly once does.
@@ -29,8 +30,8 @@ type coupons struct{ db *gorm.DB }
 
 func subscribeCoupon(db *gorm.DB) {
 	c := coupons{db}
-	cap.Subscribe("product.created", c.issue, subscribe.Group("coupon"), subscribe.OrderedWith("products"))
-	cap.Subscribe("product.deleted", c.withdraw, subscribe.Group("coupon"), subscribe.OrderedWith("products"))
+	cap.Subscribe("product.created", c.issue, subscribe.Group("coupon"), subscribe.OrderedWith("product-coupons"))
+	cap.Subscribe("product.deleted", c.withdraw, subscribe.Group("coupon"), subscribe.OrderedWith("product-coupons"))
 }
 
 func (c coupons) issue(ctx context.Context, p ProductCreated) error {
@@ -51,13 +52,13 @@ type File struct {
 
 // files works outside of the inbox transaction, as every handler does that calls
 // another system. When the process dies between its work and the note that the
-// message is handled, it runs again: it must bear that.
+// message is handled, it runs again: it must bear that. NoTx tells gocap that this is intended.
 type files struct{ db *gorm.DB }
 
 func subscribeFiles(db *gorm.DB) {
 	f := files{db}
-	cap.Subscribe("product.created", f.upload, subscribe.Group("files"), subscribe.OrderedWith("products"))
-	cap.Subscribe("product.deleted", f.remove, subscribe.Group("files"), subscribe.OrderedWith("products"))
+	cap.Subscribe("product.created", f.upload, subscribe.Group("files"), subscribe.OrderedWith("product-files"))
+	cap.Subscribe("product.deleted", f.remove, subscribe.Group("files"), subscribe.OrderedWith("product-files"))
 }
 
 // upload fails twice for each product, for you to see how it is tried again.
@@ -69,9 +70,11 @@ func (f files) upload(ctx context.Context, p ProductCreated) error {
 		{Path: fmt.Sprintf("product-%d/photo.jpg", p.ID), ProductID: p.ID},
 		{Path: fmt.Sprintf("product-%d/manual.pdf", p.ID), ProductID: p.ID},
 	}
+	ctx = cap.ContextWithTx(ctx, cap.NoTx)
 	return f.db.WithContext(ctx).Clauses(clause.OnConflict{DoNothing: true}).Create(&rows).Error
 }
 
 func (f files) remove(ctx context.Context, p ProductDeleted) error {
+	ctx = cap.ContextWithTx(ctx, cap.NoTx)
 	return f.db.WithContext(ctx).Model(&File{}).Where("product_id = ?", p.ID).Update("removed", true).Error
 }

@@ -24,6 +24,7 @@ import (
 )
 
 func main() {
+	slog.SetLogLoggerLevel(slog.LevelWarn) // the warnings show the attempts that fail on purpose
 	if err := run(context.Background(), os.Stdout); err != nil {
 		log.Fatal(err)
 	}
@@ -82,7 +83,7 @@ func run(ctx context.Context, w io.Writer) (err error) {
 	for name, subs := range services(out) {
 		bus, err := cap.New(cap.Options{
 			Storage: memstore.New(memstore.Config{}), Transport: broker, DefaultGroupName: name, Subscriptions: subs,
-			Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler),
+			Registry: &subscribe.Registry{},
 		})
 		if err != nil {
 			return err
