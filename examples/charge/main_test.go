@@ -1,8 +1,16 @@
 package main
 
+import (
+	"fmt"
+
+	"github.com/capbus/gocap/internal/examplelog"
+)
+
 // What the program prints, whatever the moment.
 func Example() {
+	logged := examplelog.Capture()
 	main()
+	fmt.Print(examplelog.Unintended(logged, "the log is full", "a statement wrote through Store.DB"))
 	// Output:
 	// with the inbox transaction, charges: 1
 	// without the inbox transaction, charges: 3

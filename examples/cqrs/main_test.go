@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 )
@@ -13,6 +14,7 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 func TestOnlyCommittedBookingsArePublished(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
+	examplelog.Check(t, examplelog.Capture())
 	var out strings.Builder
 	if err := run(t.Context(), &out, t.TempDir()); err != nil {
 		t.Fatal(err)

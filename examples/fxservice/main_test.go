@@ -17,6 +17,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/examples/fxservice/services"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -41,6 +42,7 @@ func TestOnFiles(t *testing.T) {
 // runScenario runs the application and waits until the coupons' answer is with the shop.
 func runScenario(t *testing.T, place services.Place) {
 	t.Helper()
+	examplelog.Check(t, examplelog.Capture())
 	opened := map[string]*gormstore.Store{}
 	open := place.Open
 	place.Open = func(service string) (store *gormstore.Store, err error) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
@@ -55,8 +57,10 @@ func TestItHandlesItsMessage(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	var logged strings.Builder
+	examplelog.Check(t, &logged)
 	handled, running := false, false
-	for lines := bufio.NewScanner(stderr); lines.Scan(); {
+	for lines := bufio.NewScanner(io.TeeReader(stderr, &logged)); lines.Scan(); {
 		done := handled && running
 		handled = handled || strings.Contains(lines.Text(), "handled: lamp")
 		running = running || strings.Contains(lines.Text(), "[Fx] RUNNING")

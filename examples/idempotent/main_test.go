@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 )
@@ -17,6 +18,7 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 func TestBalances(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
+	examplelog.Check(t, examplelog.Capture(), "the success is lost")
 	balances, err := run(t.Context(), filepath.Join(t.TempDir(), "books.db"))
 	if err != nil {
 		t.Fatal(err)

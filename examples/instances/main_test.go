@@ -1,7 +1,15 @@
 package main
 
+import (
+	"fmt"
+
+	"github.com/capbus/gocap/internal/examplelog"
+)
+
 func Example() {
+	logged := examplelog.Capture()
 	main()
+	fmt.Print(examplelog.Unintended(logged))
 	// Output:
 	// instance 0 has the reply: 1200 cents
 	// instance 1 has the reply: 1200 cents

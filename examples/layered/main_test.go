@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/examples/layered/bank"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -47,7 +47,6 @@ func unreliable(file string, beforeCommit func()) fx.Option {
 		func(o cap.Options) cap.Options {
 			o.FallbackWindow = 3 * time.Second
 			o.FailedRetryInterval = 100 * time.Millisecond
-			o.Logger = slog.New(slog.DiscardHandler)
 			return o
 		},
 		func(next bank.Announce) bank.Announce {
@@ -66,6 +65,7 @@ func unreliable(file string, beforeCommit func()) fx.Option {
 func TestBalancesAreExactAfterFailuresAndKills(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
+	examplelog.Check(t, examplelog.Capture(), "the first attempt fails")
 	file := filepath.Join(t.TempDir(), "bank.db")
 	var handler http.Handler
 	var db *gorm.DB

@@ -10,6 +10,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/mongodb"
 )
@@ -17,6 +18,7 @@ import (
 func TestTheOrderIsChargedOnce(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
+	examplelog.Check(t, examplelog.Capture())
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

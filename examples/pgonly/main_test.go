@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
+	"io"
 	"net/url"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -61,8 +63,10 @@ func TestItNeedsNothingButPostgreSQL(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	var logged strings.Builder
+	examplelog.Check(t, &logged)
 	packed := false
-	for lines := bufio.NewScanner(stderr); lines.Scan(); {
+	for lines := bufio.NewScanner(io.TeeReader(stderr, &logged)); lines.Scan(); {
 		if !strings.Contains(lines.Text(), "packing: ") {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -56,6 +57,7 @@ func start(t *testing.T, bin string, args ...string) *process {
 	t.Helper()
 	p := &process{cmd: program(t, bin, append([]string{"-addr", "127.0.0.1:0"}, args...)...), ended: make(chan struct{})}
 	p.cmd.Stderr = &p.stderr
+	examplelog.Check(t, &p.stderr, "the file server does not answer", "the mail server refused the login", "held back by -crash")
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

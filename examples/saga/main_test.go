@@ -4,10 +4,13 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/capbus/gocap/internal/examplelog"
 )
 
 func TestSuccessRefusalAndTimeout(t *testing.T) {
 	t.Parallel()
+	examplelog.Check(t, examplelog.Capture(), "the gateway's answer was lost")
 	const want = `order-1, valid card
   stock: reserved for order-1
   payment: charged

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/internal/examplelog"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -41,6 +43,13 @@ func openShop(t *testing.T, prefix string) (s *shop, after func(d time.Duration,
 			t.Fatalf("after %s, the mails are %q, want %q", d, got, want)
 		}
 	}
+}
+
+func TestTheProgramLogsNoWarning(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	examplelog.Check(t, examplelog.Capture())
+	main()
 }
 
 func TestTheReminderMovesAndEndsAtCheckout(t *testing.T) {

@@ -4,10 +4,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/capbus/gocap/internal/examplelog"
 )
 
 func TestEachCustomerIsChargedInTheirShard(t *testing.T) {
 	t.Parallel()
+	examplelog.Check(t, examplelog.Capture(), "chloe is not in the directory")
 	var out strings.Builder
 	if err := run(t.Context(), &out); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/examples/sqlc/db"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/subscribe"
@@ -69,6 +70,7 @@ func TestOnlyAValidPurchaseIsInvoiced(t *testing.T) {
 
 func TestProgramPrintsOneInvoice(t *testing.T) {
 	t.Parallel()
+	examplelog.Check(t, examplelog.Capture())
 	var out strings.Builder
 	check(t, run(t.Context(), newPool(t).Config().ConnString(), &out))
 	if want := "invoice 1: 5200 cents\n"; out.String() != want {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/internal/examplelog"
 )
 
 func must(t *testing.T, err error) {
@@ -33,6 +34,7 @@ func overview(t *testing.T, cfg dashboard.Config) string {
 
 func TestTheFloodDelaysNobodyAndTheOutageShows(t *testing.T) {
 	t.Parallel()
+	examplelog.Check(t, examplelog.Capture(), errMailDown.Error())
 	synctest.Test(t, func(t *testing.T) {
 		var prompt atomic.Int64
 		bus, err := newBus(12*time.Second, func(_ string, waited time.Duration) {

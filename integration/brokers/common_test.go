@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"os/exec"
 	"path/filepath"
 	"sort"
@@ -19,6 +20,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
@@ -289,7 +291,9 @@ func TestExample(t *testing.T) {
 		"sqs": awssim.StartFor(t, testenv.StartMoto(t).DSN).URL, "rocketmq": rocketnode.Shared(t).URL(rocketnode.Admin),
 	} {
 		cmd := exec.CommandContext(t.Context(), program, "-transport", name, "-address", address, "-db", harness.SQLitePath(t))
-		cmd.Stderr = t.Output()
+		var logged strings.Builder
+		examplelog.Check(t, &logged, "the broker weakens a guarantee") // it describes the durability and retention of each test broker
+		cmd.Stderr = io.MultiWriter(&logged, t.Output())
 		if out, err := cmd.Output(); err != nil || string(out) != "order placed\norder paid\norder shipped\n" {
 			t.Errorf("%s printed %q and ended with %v", name, out, err)
 		}

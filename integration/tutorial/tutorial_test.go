@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport/rabbitmq"
@@ -35,10 +37,24 @@ func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	s := newShell(t)
+	replay(t, "postgres", strings.NewReplacer())
+}
+
+// TestTutorialOnMySQL makes the changes of the section "On MySQL".
+func TestTutorialOnMySQL(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	replay(t, "mariadb", strings.NewReplacer("storage/postgres", "storage/mysql", "postgres.Open", "mysql.Open", "postgres.Config", "mysql.Config"))
+}
+
+// replay follows the page on a kind of database, after making the changes to its text.
+func replay(t *testing.T, kind string, changes *strings.Replacer) {
+	t.Helper()
+	s := newShell(t, kind)
+	examplelog.Check(t, &s.log, "no price for sofa")
 	text, err := os.ReadFile(root + "/docs/getting-started.md")
 	harness.Must(t, err)
-	page := strings.ReplaceAll(string(text), "localhost:8080", s.addr)
+	page := strings.ReplaceAll(changes.Replace(string(text)), "localhost:8080", s.addr)
 
 	s.build("gocap", "./cmd/gocap")
 	saveSources(t, page, s.dir)
@@ -46,7 +62,11 @@ func TestTutorial(t *testing.T) {
 		s.build(service, filepath.Join(s.dir, service, "main.go"))
 	}
 
-	billing := harness.OpenStore(t, "postgres", s.billingDB, 2).DB()
+	billing := harness.OpenStore(t, kind, s.billingDB, 2).DB()
+	farFuture := "'2150-01-01'"
+	if kind == "mariadb" { // its tables store times as microseconds
+		farFuture = "timestampdiff(MICROSECOND, '1970-01-01', '2150-01-01')"
+	}
 	for _, step := range stepsOf(page) {
 		logged := len(s.log.String())
 		var output string
@@ -58,7 +78,7 @@ func TestTutorial(t *testing.T) {
 			output = s.post(strings.TrimPrefix(step.command, "curl -X POST "))
 		case strings.HasPrefix(step.command, "bin/gocap "):
 			testwait.Eventually(t, "the failed message is held", func() bool { // an outcome is logged before it is stored
-				return len(harness.Strings(t, billing, "SELECT name FROM cap_received WHERE due_at > '2150-01-01'")) == 1
+				return len(harness.Strings(t, billing, "SELECT name FROM cap_received WHERE due_at > "+farFuture)) == 1
 			})
 			fallthrough
 		default:
@@ -74,7 +94,7 @@ func TestTutorial(t *testing.T) {
 	}
 
 	harness.WaitIdle(t, billing) // a charge is logged before it is committed
-	charges := harness.Strings(t, billing, "SELECT order_id || ': ' || cents FROM charges")
+	charges := harness.Strings(t, billing, "SELECT concat(order_id, ': ', cents) FROM charges")
 	harness.SameElements(t, charges, []string{"1: 4900"}) // the sofa was refunded
 }
 
@@ -150,14 +170,25 @@ type shell struct {
 	log       harness.LogBuffer
 }
 
-func newShell(t *testing.T) *shell {
+// newDatabase returns the address of an empty database as a URL, which is the form that the page uses.
+func newDatabase(t *testing.T, kind string) string {
+	t.Helper()
+	if kind == "postgres" {
+		return harness.NewPostgres(t)
+	}
+	cfg := harness.NewMariaDB(t)
+	address := url.URL{Scheme: "mysql", User: url.UserPassword(cfg.User, cfg.Passwd), Host: cfg.Addr, Path: cfg.DBName}
+	return address.String()
+}
+
+func newShell(t *testing.T, kind string) *shell {
 	t.Helper()
 	url, version := testenv.RabbitMQ(t), "t"+cap.NewID()[24:]
 	s := &shell{
 		t: t, dir: t.TempDir(), addr: "127.0.0.1:" + strconv.Itoa(testenv.FreePort(t)),
-		billingDB: harness.NewPostgres(t), queue: "billing." + version,
+		billingDB: newDatabase(t, kind), queue: "billing." + version,
 	}
-	s.env = []string{"ORDERS_DB=" + harness.NewPostgres(t), "BILLING_DB=" + s.billingDB, "AMQP_URL=" + url, "CAP_VERSION=" + version}
+	s.env = []string{"ORDERS_DB=" + newDatabase(t, kind), "BILLING_DB=" + s.billingDB, "AMQP_URL=" + url, "CAP_VERSION=" + version}
 
 	var err error
 	s.broker, err = amqp091.Dial(url)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/examples/fxservice/services"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -16,6 +17,7 @@ import (
 func TestWithoutFx(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
+	examplelog.Check(t, examplelog.Capture())
 	ctx, end := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer end()
 	opened := map[string]*gormstore.Store{}

@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestStory(t *testing.T) {
 	broker := testenv.RabbitMQ(t)
+	examplelog.Check(t, examplelog.Capture(), "the shop cannot remove product", "program=product topic=product.recalled")
 	flags, err := exec.CommandContext(t.Context(), "go", "env", "GOFLAGS").Output() // includes those of go env -w
 	if err != nil {
 		t.Fatal(err)

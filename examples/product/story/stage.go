@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -56,7 +57,7 @@ func (s *stage) start(ctx context.Context, program string, flags ...string) erro
 	if err != nil {
 		return err
 	}
-	cmd.Stderr = os.Stderr
+	cmd.Stderr = log.Writer()
 	if err := cmd.Start(); err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -60,6 +61,7 @@ func start(t *testing.T, db *Database) *service {
 	s.cmd.Env = append(os.Environ(), childVariable+"=1", "DASHBOARD_PASSWORD="+s.password)
 	s.cmd.Stdout = &s.output
 	s.cmd.Stderr = &s.output
+	examplelog.Check(t, &s.output, "the example fails every first attempt on purpose", "group paused by an operator")
 	_, err = s.cmd.StdinPipe()
 	Must(t, err)
 
