@@ -139,6 +139,9 @@ func (c *conn) exec(
 	} else if err == nil {
 		err = c.direct(ctx, query, func(on Runner) (err error) {
 			result, err = f(ctx, on, arguments(named))
+			if err == nil && c.reserved != nil {
+				result = copyResult(result)
+			}
 			return err
 		})
 	}

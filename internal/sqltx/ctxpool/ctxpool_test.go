@@ -40,16 +40,16 @@ func TestStatementIsPreparedOnceOnTheRealPool(t *testing.T) {
 	t.Parallel()
 	counter := &countingDriver{}
 	pool := sql.OpenDB(counter)
-	defer pool.Close()
+	defer func() { _ = pool.Close() }()
 	db := ctxpool.Open(ctxpool.Backend{Pool: pool})
-	defer db.Close()
+	defer func() { _ = db.Close() }()
 
 	run := func(query string) error {
 		stmt, err := db.PrepareContext(t.Context(), query)
 		if err != nil {
 			return err
 		}
-		defer stmt.Close()
+		defer func() { _ = stmt.Close() }()
 		for range 5 {
 			if _, err := stmt.ExecContext(t.Context()); err != nil {
 				return err
