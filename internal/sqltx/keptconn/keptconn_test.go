@@ -149,6 +149,29 @@ func TestBusyBusLeavesHalfOfASmallPoolToRequests(t *testing.T) {
 	})
 }
 
+// A readiness probe usually has one second, and a wait in this pool's queue takes about six.
+func TestConnectionThatASlowHandlerTakesIsSoonReplaced(t *testing.T) {
+	t.Parallel()
+	withPool(t, func(ctx context.Context, p *pool) {
+		p.crowd(ctx, 600, func() { time.Sleep(requestTime) })
+		p.use(ctx, 0, true)
+		for round := range 10 {
+			for range 100 + 7*round {
+				p.use(ctx, time.Millisecond, true)
+				time.Sleep(100 * time.Millisecond)
+			}
+			p.clients.Go(func() { p.use(ctx, 3*time.Second, true) })
+			synctest.Wait()
+			probe, cancel := context.WithTimeout(ctx, time.Second)
+			p.use(probe, 0, true)
+			if probe.Err() != nil {
+				t.Errorf("round %d: the probe got no connection", round)
+			}
+			cancel()
+		}
+	})
+}
+
 func TestConnectionReturnsAfterAnError(t *testing.T) {
 	t.Parallel()
 	withPool(t, func(ctx context.Context, p *pool) {
