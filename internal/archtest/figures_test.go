@@ -140,6 +140,9 @@ func TestPublishedFiguresMatchTheResults(t *testing.T) {
 		if len(lines) == 0 {
 			t.Errorf("%s has no table of figures", name)
 		}
+		if marked := strings.Count(page, "<!-- figure"); marked > len(lines) {
+			t.Errorf("%s names %d results, but only %d are in tables whose header ends with ---|", name, marked, len(lines))
+		}
 		for _, line := range lines {
 			want, err := figures.row(line)
 			switch {

@@ -23,7 +23,7 @@ var environmental = regexp.MustCompile(strings.Join([]string{
 	`an old snapshot`,
 
 	// On a slow machine, calls time out and are repeated, and leases expire.
-	` (err|risk)=.*(deadline exceeded|context canceled|timeout|timed out|database is locked|\blease\b)`,
+	` (err|risk)=.*(deadline exceeded|context canceled|\btimeout\b|timed out|database is locked[^\\]|\blease\b)`, // advice quotes the error, or names a setting such as busy_timeout
 	`failed; retrying`,
 	`(heartbeat not written|outcomes not stored|no inbox transaction|receiving interrupted), trying again`,
 	`broker unavailable`,

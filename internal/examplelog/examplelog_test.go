@@ -15,6 +15,7 @@ func TestOnlyUnintendedWarningsAreReturned(t *testing.T) {
 	}{
 		"text handler":    {`time=2026-01-02T03:04:05Z level=WARN msg="handlers of different groups name the same order"`, true},
 		"default handler": {`2026/01/02 03:04:05 ERROR handler failed permanently err="no such table: releases"`, true},
+		"wrong setting":   {`2026/01/02 03:04:05 WARN unsafe risk="transactions can fail with \"database is locked\"; set busy_timeout"`, true},
 		"information":     {`2026/01/02 03:04:05 INFO bus started`, false},
 		"intended":        {`2026/01/02 03:04:05 WARN message not handled, trying again err="on purpose"`, false},
 		"slow machine":    {`2026/01/02 03:04:05 WARN message not handled, trying again err="context deadline exceeded"`, false},
