@@ -28,12 +28,12 @@ func TestResultIsReadWhileAnotherStatementWaitsForItsRow(t *testing.T) {
 		s.start()
 		harness.Must(s.T, insert(s.Context(), s.sql, 0))
 		request := make(chan error, 1)
-		s.handle("run", func(ctx context.Context) error {
+		s.handle("run", func(ctx context.Context) (err error) {
 			stmt, err := s.sql.PrepareContext(ctx, "UPDATE items SET n = n + 10")
 			if err != nil {
 				return err
 			}
-			defer stmt.Close()
+			defer func() { err = errors.Join(err, stmt.Close()) }()
 			result, err := stmt.ExecContext(ctx)
 			if err != nil {
 				return err
