@@ -49,8 +49,8 @@ var environmental = regexp.MustCompile(strings.Join([]string{
 }, "|"))
 
 //nolint:gochecknoglobals // the default logger belongs to the whole process
-var captured = sync.OnceValue(func() *buffer {
-	output := new(buffer)
+var captured = sync.OnceValue(func() *Buffer {
+	output := new(Buffer)
 	log.SetOutput(io.MultiWriter(output, log.Writer()))
 	return output
 })
@@ -83,19 +83,19 @@ func Unintended(output fmt.Stringer, intended ...string) string {
 	return found.String()
 }
 
-// buffer can be read while the logger writes to it.
-type buffer struct {
+// Buffer can be read while the logger writes to it.
+type Buffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (b *buffer) Write(p []byte) (int, error) {
+func (b *Buffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.Write(p)
 }
 
-func (b *buffer) String() string {
+func (b *Buffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()

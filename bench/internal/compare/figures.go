@@ -12,7 +12,7 @@ func RunFigures(ctx context.Context, args []string) error {
 	return Run(ctx, append([]string{"-stages=figures", "-runs=5", "-budget=24h"}, args...))
 }
 
-// readmeFigures shortens other stages, so that five runs of all of them fit into about twelve minutes on two cores.
+// readmeFigures shortens other stages, so that five runs of all of them fit into about seven minutes on two cores.
 func readmeFigures(o options) []scenario {
 	return []scenario{
 		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap"),

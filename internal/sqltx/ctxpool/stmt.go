@@ -15,7 +15,7 @@ type stmt struct {
 	conn  *conn
 	query string
 	tx    *transaction // of real
-	real  *sql.Stmt    // nil outside a transaction
+	real  *sql.Stmt    // nil outside a transaction, and for a text in checkedQueries
 }
 
 // PrepareContext implements driver.ConnPrepareContext. It reports the errors of the real driver, unless that

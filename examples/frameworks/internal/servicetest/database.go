@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -15,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/examples/frameworks/internal/demo"
+	"github.com/capbus/gocap/internal/examplelog"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
@@ -79,28 +79,10 @@ func (d *Database) Want(want int, query string, args ...any) {
 	}
 }
 
-// Log is a log's output that a test may read at any time.
-type Log struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *Log) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *Log) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
 // StartBus starts a bus on the database in the test's own process.
-func (d *Database) StartBus(subs ...subscribe.Subscription) (*cap.Bus, *Log) {
+func (d *Database) StartBus(subs ...subscribe.Subscription) (*cap.Bus, *examplelog.Buffer) {
 	d.t.Helper()
-	output := &Log{}
+	output := &examplelog.Buffer{}
 	return captest.NewWith(d.t, func(o *cap.Options) {
 		o.Storage = d.Store
 		o.Logger = slog.New(slog.NewTextHandler(output, nil))

@@ -42,7 +42,7 @@ type service struct {
 	password string
 	client   *http.Client
 	cmd      *exec.Cmd
-	output   Log
+	output   examplelog.Buffer
 	exited   chan struct{}
 }
 

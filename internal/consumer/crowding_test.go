@@ -1,0 +1,51 @@
+package consumer
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/storage"
+)
+
+type crowdedStore struct {
+	storage.Storage
+	txlimit.Pool
+}
+
+func (crowdedStore) MaxTx() int { return 3 }
+
+// newCrowdedStore returns a store with four connections, for which 30 calls are always waiting.
+func newCrowdedStore() crowdedStore {
+	opened := time.Now()
+	return crowdedStore{Pool: txlimit.NewPool(&opened, func() txlimit.Usage {
+		return txlimit.Usage{Limit: 4, InUse: 4, Waited: 30 * time.Since(opened)}
+	})}
+}
+
+func TestCrowdingWarningCountsOnlyTheApplicationsCalls(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var c Consumer
+		c.cfg.Advice = &advice.Notes{}
+		c.cfg.Log = &ratelog.Logger{Log: slog.New(slog.DiscardHandler)}
+		c.attempts.Slots = attempt.NewTxSlots(newCrowdedStore(), 0)
+		for range 10 {
+			c.attempts.Slots.Pool().Hold.Queue(func() {})
+		}
+		for range 3 {
+			time.Sleep(longWait)
+			c.reviewCrowding(t.Context())
+		}
+		const want = "about 20 more calls wait; raise MaxConns (pool_max_conns with pgx) to 24"
+		if got := strings.Join(c.cfg.Advice.All(), "\n"); !strings.Contains(got, want) {
+			t.Errorf("the warnings are %q, want %q", got, want)
+		}
+	})
+}
