@@ -2,24 +2,17 @@ package mongodb
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
-	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
-const (
-	// takePatience is how long a takeover waits for an open transaction that holds a message.
-	takePatience = time.Second
-	// staleKeys is how many keys of a subscription one poll for stale messages sees.
-	staleKeys = 1000
-)
+// staleKeys is how many keys of a subscription one poll for stale messages sees.
+const staleKeys = 1000
 
 // TakeOver implements storage.Member. An idle poll only reads.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
@@ -48,7 +41,7 @@ func (m *member) takeByID(ctx context.Context, ids []storage.ID) ([]*storage.Rec
 	if err != nil {
 		return nil, err
 	}
-	return m.take(ctx, r, slices.DeleteFunc(docs, func(d *message) bool { return r.lives(d.Owner) }), exists())
+	return m.take(ctx, r, slices.DeleteFunc(docs, func(d *message) bool { return r.lives(d.Owner) }), exists(), new(lockWait))
 }
 
 func (m *member) takeByLane(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
@@ -78,12 +71,13 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query) ([]*storage.Re
 		}
 	}
 	var taken []*storage.Record
+	var wait lockWait
 	for round := 0; round < takeover.Rounds && len(q.Lanes) > 0; round++ {
 		found, docs, err := m.candidates(ctx, q, orphans, by)
 		if err != nil {
 			return nil, err
 		}
-		recs, err := m.take(ctx, r, docs, bson.M{"$lte": by})
+		recs, err := m.take(ctx, r, docs, bson.M{"$lte": by}, &wait)
 		if err != nil {
 			return nil, err
 		}
@@ -186,7 +180,7 @@ func (m *member) candidates(ctx context.Context, q storage.Query, orphans []*mes
 
 // take makes messages the member's, if their due time matches and they still have an owner that
 // is not live. It returns those that it has taken.
-func (m *member) take(ctx context.Context, r roster, docs []*message, due bson.M) ([]*storage.Record, error) {
+func (m *member) take(ctx context.Context, r roster, docs []*message, due bson.M, wait *lockWait) ([]*storage.Record, error) {
 	if len(docs) == 0 {
 		return nil, nil
 	}
@@ -201,28 +195,8 @@ func (m *member) take(ctx context.Context, r roster, docs []*message, due bson.M
 		return err
 	}
 	ids := idsOf(docs)
-	short, cancel := context.WithTimeout(ctx, takePatience)
-	defer cancel()
-	err := update(short, ids)
-	if mongo.IsTimeout(err) && ctx.Err() == nil {
-		err = skippingLocked(ctx, ids, update)
-	}
-	if err != nil {
+	if err := wait.update(ctx, ids, update); err != nil {
 		return nil, err
 	}
 	return m.read(ctx, bson.M{"_id": inIDs(ids), "owner": m.number, fieldMark: mark})
-}
-
-// skippingLocked updates the messages that no open transaction holds, such as that of a killed
-// process. A plain update waits for such a message; one in a transaction fails at once.
-func skippingLocked(ctx context.Context, ids []storage.ID, update func(context.Context, []storage.ID) error) error {
-	err := tryTx(ctx, func() error { return update(ctx, ids) })
-	switch half := len(ids) / 2; {
-	case !hasCode(err, codeWriteConflict):
-		return err
-	case half == 0:
-		return nil
-	default:
-		return errors.Join(skippingLocked(ctx, ids[:half], update), skippingLocked(ctx, ids[half:], update))
-	}
 }

@@ -1,0 +1,45 @@
+package mongodb
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// takePatience is how long a takeover waits for an open transaction that holds a message.
+const takePatience = time.Second
+
+// lockWait lets a takeover wait for open transactions only once. With a wait for each page of
+// locked messages, its poll could time out before it reached the messages behind them.
+type lockWait struct{ timedOut bool }
+
+// update tries a plain update first, which is cheaper than skippingLocked.
+func (w *lockWait) update(ctx context.Context, ids []storage.ID, update func(context.Context, []storage.ID) error) error {
+	if !w.timedOut {
+		short, cancel := context.WithTimeout(ctx, takePatience)
+		defer cancel()
+		if err := update(short, ids); !mongo.IsTimeout(err) || ctx.Err() != nil {
+			return err
+		}
+		w.timedOut = true
+	}
+	return skippingLocked(ctx, ids, update)
+}
+
+// skippingLocked updates the messages that no open transaction holds, such as that of a killed
+// process. A plain update waits for such a message; one in a transaction fails at once.
+func skippingLocked(ctx context.Context, ids []storage.ID, update func(context.Context, []storage.ID) error) error {
+	err := tryTx(ctx, func() error { return update(ctx, ids) })
+	switch half := len(ids) / 2; {
+	case !hasCode(err, codeWriteConflict):
+		return err
+	case half == 0:
+		return nil
+	default:
+		return errors.Join(skippingLocked(ctx, ids[:half], update), skippingLocked(ctx, ids[half:], update))
+	}
+}
