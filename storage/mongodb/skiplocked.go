@@ -2,7 +2,6 @@ package mongodb
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
@@ -40,6 +39,9 @@ func skippingLocked(ctx context.Context, ids []storage.ID, update func(context.C
 	case half == 0:
 		return nil
 	default:
-		return errors.Join(skippingLocked(ctx, ids[:half], update), skippingLocked(ctx, ids[half:], update))
+		if err := skippingLocked(ctx, ids[:half], update); err != nil {
+			return err
+		}
+		return skippingLocked(ctx, ids[half:], update)
 	}
 }
