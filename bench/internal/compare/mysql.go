@@ -31,7 +31,7 @@ func serviceOnMySQL(o options, storage string) scenario {
 func peakMySQL(o options) []scenario {
 	loads := []load{
 		{clients: 200, duration: 20 * time.Second},
-		{clients: 2000, duration: 15 * time.Second},
+		{clients: 2000, duration: 90 * time.Second},
 		{clients: 2000, joinTx: true, duration: 15 * time.Second},
 		{clients: 8, backlog: 5000, workers: 64, duration: 10 * time.Second},
 	}
