@@ -21,10 +21,13 @@ func testUnboundTopic(t *testing.T, d *deployment, firstProgram, secondProgram s
 	launch(t, firstProgram, "operator", d.cfg).do("unbind", service.Event{Name: subscribed.ShipTopic})
 
 	second := start(t, secondProgram, "second", d.cfg)
-	unbound := []service.Event{{Name: "unbound", Key: "k"}, {Name: "still bound"}}
-	second.do("publish", unbound...)
-	events = append(events, unbound...)
-	d.drain(len(events))
+	// A topic that is bound again starts at the group's position. The second event moves that position
+	// past the first one, so it must reach the broker later.
+	for _, event := range []service.Event{{Name: "unbound", Key: "k"}, {Name: "still bound"}} {
+		second.do("publish", event)
+		events = append(events, event)
+		d.drain(len(events))
+	}
 	if rows := d.count(d.db.Table("cap_received")); rows != len(events) {
 		t.Errorf("the inbox has %d rows, want %d", rows, len(events))
 	}
