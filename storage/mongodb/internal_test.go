@@ -1,6 +1,9 @@
 package mongodb
 
 import (
+	"context"
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +13,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
 )
 
 func FuzzText(f *testing.F) {
@@ -66,5 +70,27 @@ func TestPrivateFieldsOfTheDriverAreChecked(t *testing.T) {
 	defer client.Disconnect(t.Context()) //nolint:errcheck // nothing was sent
 	if risks, err := New(client.Database("unused"), Config{}).driverRisks(t.Context()); err != nil || len(risks) > 0 {
 		t.Errorf("with this driver, the risks are %q: %v", risks, err)
+	}
+}
+
+func TestSkippingLockedMessagesStopsAtTheFirstError(t *testing.T) {
+	t.Parallel()
+	client, err := mongo.Connect(options.Client().ApplyURI(testenv.MongoDB(t)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = client.Disconnect(t.Context()) }()
+	broken := errors.New("the connection is broken")
+	var sizes []int
+	update := func(_ context.Context, ids []storage.ID) error {
+		sizes = append(sizes, len(ids))
+		if len(ids) > 2 {
+			return mongo.CommandError{Code: codeWriteConflict}
+		}
+		return broken
+	}
+	err = client.UseSession(t.Context(), func(ctx context.Context) error { return skippingLocked(ctx, make([]storage.ID, 8), update) })
+	if want := []int{8, 4, 2}; !errors.Is(err, broken) || !slices.Equal(sizes, want) {
+		t.Errorf("got %v after updates of %v messages, want %v after %v", err, sizes, broken, want)
 	}
 }
