@@ -53,7 +53,7 @@ func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), er
 	held.Store(true)
 	free := sync.OnceFunc(func() {
 		held.Store(false)
-		slots.Leave(ticket)
+		slots.Leave(ticket.Class)
 	})
 	stop := context.AfterFunc(ctx, free) // that ends the transaction even if its function hangs
 	return context.WithValue(ctx, slotKey{slots}, held), func() {

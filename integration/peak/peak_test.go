@@ -124,6 +124,42 @@ func TestTimedBusyInstanceIsReady(t *testing.T) { //nolint:paralleltest // it me
 	}, "postgres", "pgx", "mariadb")
 }
 
+func TestTimedSlowHandlerLeavesTheEnginesTheirConnection(t *testing.T) { //nolint:paralleltest // it measures real time
+	testenv.Timed(t)
+	each(t, func(s *service) {
+		var called atomic.Bool
+		waiting, write := context.WithCancel(s.Context())
+		defer write()
+		working, finish := context.WithCancel(s.Context())
+		defer finish()
+		s.start(func(ctx context.Context, n int64) error {
+			called.Store(true)
+			<-waiting.Done()
+			err := s.record(ctx, n)
+			<-working.Done()
+			return err
+		}, 1)
+		s.publishMany(1)
+		testwait.Eventually(s.T, "the handler is called", called.Load)
+
+		// The engines wait for seconds, so they keep the one connection that the requests then return.
+		leave := s.occupy(s.store.MaxTx())
+		time.AfterFunc(3*time.Second, s.occupy(1))
+		s.bus.Ready(s.Context())
+		time.Sleep(time.Second)
+		write()
+		time.Sleep(time.Second)
+		probe, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		if !s.bus.Ready(probe) {
+			s.Error("the readiness probe has failed")
+		}
+		leave()
+		finish()
+		s.expectEffects()
+	}, "postgres", "pgx", "mariadb")
+}
+
 func TestHeartbeatsHaveTheirConnectionFromTheStart(t *testing.T) {
 	t.Parallel()
 	each(t, func(s *service) {

@@ -3,6 +3,7 @@ package consumer
 import (
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,11 +37,16 @@ func TestCrowdingWarningCountsOnlyTheApplicationsCalls(t *testing.T) {
 		c.cfg.Advice = &advice.Notes{}
 		c.cfg.Log = &ratelog.Logger{Log: slog.New(slog.DiscardHandler)}
 		c.attempts.Slots = attempt.NewTxSlots(newCrowdedStore(), 0)
-		for range 10 {
-			c.attempts.Slots.Pool().Hold.Queue(func() {})
-		}
 		for range 3 {
-			time.Sleep(longWait)
+			var places sync.WaitGroup
+			for range 10 {
+				places.Go(func() {
+					_, done := c.attempts.Slots.Pool().Hold.Queue(t.Context())
+					time.Sleep(longWait)
+					done(true)
+				})
+			}
+			places.Wait()
 			c.reviewCrowding(t.Context())
 		}
 		const want = "about 20 more calls wait; raise MaxConns (pool_max_conns with pgx) to 24"

@@ -250,7 +250,8 @@ func (f closerFunc) Close() error { return f() }
 func (s *Store) closeAll() (err error) {
 	s.background.stop()
 	err = s.following.close()
-	s.kept.conns.Close()
+	s.kept.engines.Close()
+	s.kept.handlers.Close()
 	if s.err == nil {
 		err = errors.Join(err, s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}

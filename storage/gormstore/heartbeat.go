@@ -60,7 +60,7 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 		n++
 	}
 	if slots := r.slots[db]; len(slots) > max(n-1, 0) {
-		slots[0].Unreserve()
+		slots[0].Leave(txlimit.Heartbeat)
 		r.slots[db] = slots[1:]
 	}
 	if r.of[db] = n; n == 0 {
@@ -73,7 +73,7 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 // occupySlot reports false if transactions use all slots. The next heartbeat then tries again.
 func (r *reservationCounts) occupySlot(db *sql.DB, conns int) bool {
 	slots := txlimit.OfPool(txlimit.SQLPool(db), dialect.TxLimit(conns))
-	if !slots.TryReserve() {
+	if _, entered := slots.TryEnter(txlimit.Heartbeat); !entered {
 		return false
 	}
 	r.slots[db] = append(r.slots[db], slots)

@@ -113,7 +113,7 @@ func (p *TxSlots) Pool() *txlimit.Slots { return p.pool }
 
 func (p *TxSlots) leave() {
 	if p.pool.Size() > 0 {
-		p.pool.Leave(txlimit.Ticket{})
+		p.pool.Leave(txlimit.Handler)
 	}
 }
 

@@ -77,9 +77,10 @@ func (p *queuePool) release(struct{}) {
 
 // service is an application and its bus on one pool.
 type service struct {
-	pool   *queuePool
-	slots  *txlimit.Slots
-	keeper *Keeper[struct{}]
+	pool  *queuePool
+	slots *txlimit.Slots
+
+	engines, handlers *Keeper[struct{}]
 }
 
 // access calls during while it has a connection, unless ctx ends first.
@@ -91,10 +92,12 @@ func newService(random *rand.Rand, conns int) *service {
 		s.pool.random = rand.New(rand.NewPCG(random.Uint64(), 0)) //nolint:gosec // a seeded test
 	}
 	s.slots = txlimit.OfPool(txlimit.NewPool(s.pool, s.pool.describe), conns-1)
-	s.keeper = New(Pool[struct{}]{
+	pool := Pool[struct{}]{
 		Slots: func() *txlimit.Slots { return s.slots }, Acquire: s.pool.acquire, Release: s.pool.release,
 		Reset: func(context.Context, struct{}) bool { return true },
-	})
+	}
+	s.engines = New(pool)
+	s.handlers = New(pool)
 	return s
 }
 
@@ -105,8 +108,10 @@ func (s *service) plain(ctx context.Context, during func()) {
 	}
 }
 
-func (s *service) engine(ctx context.Context, during func()) {
-	if c, err := s.keeper.Take(ctx); c != nil {
+func (s *service) engine(ctx context.Context, during func()) { s.kept(ctx, s.engines, during) }
+
+func (s *service) kept(ctx context.Context, keeper *Keeper[struct{}], during func()) {
+	if c, err := keeper.Take(ctx); c != nil {
 		defer c.Return(true)
 		during()
 	} else if err == nil {
@@ -116,17 +121,17 @@ func (s *service) engine(ctx context.Context, during func()) {
 
 func (s *service) joinTx(ctx context.Context, during func()) {
 	if ticket, entered := s.slots.Enter(ctx, txlimit.Request); entered {
-		defer s.slots.Leave(ticket)
+		defer s.slots.Leave(ticket.Class)
 		s.plain(ctx, during)
 	}
 }
 
 func (s *service) handler(ctx context.Context, during func()) {
 	if ticket, entered := s.slots.Enter(ctx, txlimit.Handler); entered {
-		defer s.slots.Leave(ticket)
+		defer s.slots.Leave(ticket.Class)
 		connected := sync.OnceFunc(s.slots.Connected)
 		defer connected()
-		s.engine(ctx, func() {
+		s.kept(ctx, s.handlers, func() {
 			connected()
 			during()
 		})
@@ -184,7 +189,8 @@ func runMix(t *testing.T, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a seeded test
 	conns := 3 + random.IntN(18)
 	s := newService(random, conns)
-	defer s.keeper.Close()
+	defer s.engines.Close()
+	defer s.handlers.Close()
 	workers := pick(random, conns-1, 1+random.IntN(conns-1))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*rounds*time.Duration(workers)*txlimit.MaxStall)
 	var traffic, working sync.WaitGroup

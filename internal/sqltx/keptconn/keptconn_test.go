@@ -67,6 +67,12 @@ func (p *pool) acquire(ctx context.Context) (time.Time, error) {
 
 func (p *pool) release(time.Time) { <-p.inUse }
 
+func (p *pool) idle() int {
+	p.keeper.mu.Lock()
+	defer p.keeper.mu.Unlock()
+	return len(p.keeper.idle)
+}
+
 // crowd starts clients, which call during while they have a connection.
 func (p *pool) crowd(ctx context.Context, clients int, during func()) {
 	for range clients {
@@ -149,29 +155,6 @@ func TestBusyBusLeavesHalfOfASmallPoolToRequests(t *testing.T) {
 	})
 }
 
-// A readiness probe usually has one second, and a wait in this pool's queue takes about six.
-func TestConnectionThatASlowHandlerTakesIsSoonReplaced(t *testing.T) {
-	t.Parallel()
-	withPool(t, func(ctx context.Context, p *pool) {
-		p.crowd(ctx, 600, func() { time.Sleep(requestTime) })
-		p.use(ctx, 0, true)
-		for round := range 10 {
-			for range 100 + 7*round {
-				p.use(ctx, time.Millisecond, true)
-				time.Sleep(100 * time.Millisecond)
-			}
-			p.clients.Go(func() { p.use(ctx, 3*time.Second, true) })
-			synctest.Wait()
-			probe, cancel := context.WithTimeout(ctx, time.Second)
-			p.use(probe, 0, true)
-			if probe.Err() != nil {
-				t.Errorf("round %d: the probe got no connection", round)
-			}
-			cancel()
-		}
-	})
-}
-
 func TestConnectionReturnsAfterAnError(t *testing.T) {
 	t.Parallel()
 	withPool(t, func(ctx context.Context, p *pool) {
@@ -225,12 +208,11 @@ func TestEndOfTheHoldLeavesNothingBehind(t *testing.T) {
 		p.crowd(ctx, 2000, func() { time.Sleep(requestTime) })
 		p.use(ctx, 0, true)
 		p.use(ctx, 0, true)
-		hold := &p.keeper.pool.Slots().Hold
-		before := hold.Conns.Load()
+		before := p.idle()
 		begun := time.Now()
-		hold.End()
+		p.keeper.pool.Slots().Hold.End()
 		p.keeper.running.Wait()
-		if after := hold.Conns.Load(); before != 1 || after != 0 || time.Since(begun) > 0 {
+		if after := p.idle(); before != 1 || after != 0 || time.Since(begun) > 0 {
 			t.Errorf("%d of %d connections are still kept, and an acquisition has run for %s", after, before, time.Since(begun))
 		}
 	})

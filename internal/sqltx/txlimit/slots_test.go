@@ -38,7 +38,7 @@ func TestHandlersAndRequestsShareTheSlots(t *testing.T) {
 		}
 		leave := func(c Class, n int) {
 			for range n {
-				s.Leave(<-tickets[c])
+				s.Leave((<-tickets[c]).Class)
 			}
 		}
 		enter(Handler)
@@ -70,14 +70,14 @@ func TestHandlersLeaveASlotFromTheFirstRequestOn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &Slots{size: size}
 			first, _ := s.Enter(t.Context(), Request)
-			s.Leave(first)
+			s.Leave(first.Class)
 			time.Sleep(time.Hour)
 			handlers := 0
 			for s.tryHandler() {
 				handlers++
 			}
 			begun := time.Now()
-			if ticket, _ := s.Enter(t.Context(), Request); handlers != size-1 || ticket.class != Request || time.Since(begun) > 0 {
+			if ticket, _ := s.Enter(t.Context(), Request); handlers != size-1 || ticket.Class != Request || time.Since(begun) > 0 {
 				t.Errorf("%d handlers have left none of %d slots for a request", handlers, size)
 			}
 		})
@@ -122,7 +122,7 @@ func (p *pool) inTx(c Class, during func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*MaxStall)
 	defer cancel()
 	if ticket, entered := p.Enter(ctx, c); entered {
-		defer p.Leave(ticket)
+		defer p.Leave(ticket.Class)
 		if ticket.Stalled {
 			p.warnings.Add(1)
 		}
@@ -175,13 +175,13 @@ func TestWorkerKeepsItsSlotBetweenMessagesAtAPeak(t *testing.T) {
 			go s.Enter(t.Context(), Request)
 		}
 		time.Sleep(time.Second)
-		s.Leave(Ticket{})
-		time.Sleep(handlerGap / 2)
+		s.Leave(Handler)
+		time.Sleep(recheck / 2)
 		if !s.tryHandler() {
 			t.Fatal("a request has taken the worker's slot")
 		}
-		s.Leave(Ticket{})
-		time.Sleep(handlerGap + recheck)
+		s.Leave(Handler)
+		time.Sleep(3 * recheck)
 		if taken, _ := s.Counts(Request); taken != s.size {
 			t.Errorf("requests have %d slots beside an idle worker", taken)
 		}
@@ -193,7 +193,7 @@ func TestStalledHandlersGetTheSlotOfRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Slots{size: 3}
 		first, _ := s.TryEnter(Request)
-		s.Leave(first)
+		s.Leave(first.Class)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*MaxStall)
 		defer cancel()
 		for i, want := range []bool{true, true, true, false} {
@@ -215,7 +215,7 @@ func TestQueuedRequestsLeaveSlotsForBusyEngines(t *testing.T) {
 			synctest.Wait()
 			s.engines.Store(engines)
 			for range s.size {
-				s.Leave(Ticket{class: Request})
+				s.Leave(Request)
 			}
 			if taken, _ := s.Counts(Request); taken != want {
 				t.Errorf("requests have %d slots beside %d statements of engines, want %d", taken, engines, want)
