@@ -52,10 +52,8 @@ func TestStopEndsTheHoldOnConnections(t *testing.T) {
 		store := newPooledStore()
 		bus := s.start(func(o *cap.Options) { o.Storage = store })
 		hold := &txlimit.Of(store).Hold
-		waiting, cancel := context.WithCancel(s.Context())
-		defer cancel()
-		hold.Queue(cancel)
-		done := hold.Queue(func() {})
+		waiting, _ := hold.Queue(s.Context())
+		_, done := hold.Queue(s.Context())
 		pass(txlimit.MaxHold)
 		done(true)
 
