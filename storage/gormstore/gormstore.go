@@ -79,14 +79,10 @@ type StatementKeeper interface {
 // sharedPool lets Store embed the type without an exported field.
 type sharedPool = txlimit.Pool
 
-// serverPath is like sharedPool.
-type serverPath = txlimit.Server
-
 // Store is a storage.Storage on a *gorm.DB. Its methods may be called
 // concurrently.
 type Store struct {
 	sharedPool
-	serverPath
 
 	db     *gorm.DB
 	cfg    Config
@@ -215,7 +211,7 @@ func (s *Store) usePool() error {
 		s.sharedPool = txlimit.SQLPool(s.sqlDB)
 	}
 	if !s.caps.Embedded {
-		s.serverPath = txlimit.NewServer(s.cfg.Keeps) // a driver keeps statements only without a pooler
+		s.sharedPool = txlimit.OnServer(s.sharedPool, s.cfg.Keeps) // a driver keeps statements only without a pooler
 	}
 	s.heartbeat = newHeartbeatConn(s.sqlDB, s.native, s.d)
 	return nil

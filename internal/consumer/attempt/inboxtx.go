@@ -28,7 +28,7 @@ type TxSlots struct {
 	pool  *txlimit.Slots // shared with the other buses on the pool
 	hold  time.Duration  // the longest that one may be open; 0: no bound
 
-	server txlimit.Server
+	server txlimit.Pool
 	pooler poolerLimit
 
 	spares  atomic.Int64 // spare workers that run
@@ -41,7 +41,7 @@ type TxSlots struct {
 
 // NewTxSlots returns the slots of a storage. If it has only one, a transaction may be open for hold.
 func NewTxSlots(store storage.Storage, hold time.Duration) *TxSlots {
-	p := &TxSlots{store: store, pool: txlimit.Of(store), server: txlimit.ServerOf(store)}
+	p := &TxSlots{store: store, pool: txlimit.Of(store), server: txlimit.PoolOf(store)}
 	if p.pool.Size() == 1 { // the heartbeats may wait for it, too
 		p.hold = hold
 	}

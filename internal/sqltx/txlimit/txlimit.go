@@ -12,14 +12,15 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Pool is embedded by a storage whose pool other storages may use too.
+// Pool is embedded by a storage to describe its pool, which other storages may use too.
 type Pool struct {
 	identity any
 	usage    func() Usage
+	direct   func() bool // see OnServer; nil if the database may run in this process
 }
 
 // NewPool takes a pointer that identifies the pool, and a function that describes it.
-func NewPool(identity any, usage func() Usage) Pool { return Pool{identity, usage} }
+func NewPool(identity any, usage func() Usage) Pool { return Pool{identity: identity, usage: usage} }
 
 // SQLPool is NewPool for database/sql.
 func SQLPool(db *sql.DB) Pool {
@@ -29,10 +30,22 @@ func SQLPool(db *sql.DB) Pool {
 	})
 }
 
+// OnServer marks the database of p as a server. direct reports that no pooler is in between; nil means that this is unknown.
+func OnServer(p Pool, direct func() bool) Pool {
+	p.direct = func() bool { return direct != nil && direct() }
+	return p
+}
+
+// IsRemote reports whether the database is known to be a server.
+func (p Pool) IsRemote() bool { return p.direct != nil }
+
+// MayHavePooler reports whether transactions may wait for connections that other processes use too.
+func (p Pool) MayHavePooler() bool { return p.IsRemote() && !p.direct() }
+
 func (p Pool) connectionPool() Pool { return p }
 
-// poolOf returns a storage's Pool, or the zero value.
-func poolOf(store storage.Storage) Pool {
+// PoolOf returns a storage's Pool, or the zero value.
+func PoolOf(store storage.Storage) Pool {
 	if p, ok := storage.As[interface{ connectionPool() Pool }](store); ok {
 		return p.connectionPool()
 	}
@@ -41,7 +54,7 @@ func poolOf(store storage.Storage) Pool {
 
 // SamePool reports whether two storages are known to use one pool.
 func SamePool(a, b storage.Storage) bool {
-	return poolOf(a).identity != nil && poolOf(a).identity == poolOf(b).identity
+	return PoolOf(a).identity != nil && PoolOf(a).identity == PoolOf(b).identity
 }
 
 // key includes the size, because an application can resize its pool between two starts.
@@ -62,7 +75,7 @@ func Of(store storage.Storage) *Slots {
 	if !ok || limiter.MaxTx() <= 0 {
 		return &Slots{}
 	}
-	if pool := poolOf(store); pool.identity != nil {
+	if pool := PoolOf(store); pool.identity != nil {
 		return OfPool(pool, limiter.MaxTx())
 	}
 	if reflect.ValueOf(limiter).Comparable() {
