@@ -9,7 +9,6 @@ import (
 	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
 )
 
 const (
@@ -29,7 +28,7 @@ func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), er
 	if !slots.LimitsRequests() {
 		return ctx, func() {}, nil
 	}
-	nested, unregister := slots.Register(txsession.GoroutineID())
+	nested, unregister := slots.Register(callsite.GoroutineID())
 	if b.hasSlot(ctx, slots) {
 		return ctx, unregister, nil
 	}

@@ -1,4 +1,5 @@
-// Package callsite finds the application's lines in a call stack, so that a warning can name them.
+// Package callsite finds the application's lines in a call stack, so that a warning can name them. It also reads
+// which goroutine makes a call.
 package callsite
 
 import (

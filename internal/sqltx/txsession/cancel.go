@@ -60,20 +60,3 @@ func areImmutable(args []any) bool {
 	}
 	return true
 }
-
-// inBackground returns the result of f, or the error of ctx if that ends first.
-func inBackground[T any](ctx context.Context, f func() (T, error)) (T, error) {
-	var none, result T
-	var err error
-	done := make(chan struct{})
-	go func() { // the end of the transaction waits for it
-		defer close(done)
-		result, err = f()
-	}()
-	select {
-	case <-done:
-		return result, err
-	case <-ctx.Done():
-		return none, ctx.Err()
-	}
-}

@@ -5,13 +5,13 @@ import (
 	"database/sql"
 	"errors"
 	"log/slog"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )
@@ -95,19 +95,10 @@ func TestStrictTransactionsThatBeginWithAReadRunInSeries(t *testing.T) {
 	})
 }
 
-func TestBothWaysReadTheSameGoroutineID(t *testing.T) {
-	t.Parallel()
-	runtime.LockOSThread() // iter.Pull has rules for such a goroutine
-	defer runtime.UnlockOSThread()
-	if got, want := GoroutineID(), currentGoroutine().id; got != want || got == 0 {
-		t.Errorf("GoroutineID returns %d in goroutine %d", got, want)
-	}
-}
-
 func TestGoroutineWithoutAnIDIsNeverNested(t *testing.T) {
 	t.Parallel()
 	sp := &savepoint{session: &Session{}, holder: &holder{}}
-	if got := sp.relationOf(&request{kind: sqlkind.Write, caller: &goroutine{}}); got != competing {
+	if got := sp.relationOf(&request{kind: sqlkind.Write, caller: &callsite.Goroutine{}}); got != competing {
 		t.Errorf("the relation is %d", got)
 	}
 }

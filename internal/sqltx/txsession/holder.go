@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )
@@ -57,14 +58,14 @@ type request struct {
 
 	written, overwritten []string // for kind Write, the results of sqlkind's Targets
 
-	caller *goroutine    // nil until it is needed
-	wake   chan struct{} // nil until it has to wait
+	caller *callsite.Goroutine // nil until it is needed
+	wake   chan struct{}       // nil until it has to wait
 }
 
 // goroutine must first be called by the goroutine that has made the request.
-func (r *request) goroutine() goroutine {
+func (r *request) goroutine() callsite.Goroutine {
 	if r.caller == nil {
-		r.caller = new(currentGoroutine())
+		r.caller = new(callsite.CurrentGoroutine())
 	}
 	return *r.caller
 }
@@ -88,7 +89,7 @@ func (sp *savepoint) relationOf(r *request) relation {
 	h := sp.holder
 	g := r.goroutine()
 	switch {
-	case g.id != 0 && g.id == h.goroutine:
+	case g.ID != 0 && g.ID == h.goroutine:
 		return nested
 	case h.isAffectedBy(r):
 		return competing
@@ -96,7 +97,7 @@ func (sp *savepoint) relationOf(r *request) relation {
 		return awaited
 	case r.kind == sqlkind.Read && r.scope.sp == nil && !h.opaque && !h.isNamedBy(r):
 		return elsewhere
-	case g.id != 0 && (g.id == h.beginner || g.parent == h.beginner || g.parent == h.goroutine):
+	case g.ID != 0 && (g.ID == h.beginner || g.Parent == h.beginner || g.Parent == h.goroutine):
 		return harmless
 	}
 	return competing
@@ -148,10 +149,10 @@ func (h *holder) noteUser(r *request, locks bool) {
 	first := h.active.IsZero()
 	switch {
 	case !first && !locks && h.goroutine == h.beginner:
-	case r.caller == nil && GoroutineID() == h.beginner: // the usual case needs no stack trace of the caller
+	case r.caller == nil && callsite.GoroutineID() == h.beginner: // the usual case needs no stack trace of the caller
 		h.goroutine = h.beginner
-	case locks, r.goroutine().id == h.beginner, first && r.goroutine().parent != h.beginner:
-		h.goroutine = r.goroutine().id
+	case locks, r.goroutine().ID == h.beginner, first && r.goroutine().Parent != h.beginner:
+		h.goroutine = r.goroutine().ID
 	}
 }
 

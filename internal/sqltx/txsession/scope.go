@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 	"github.com/capbus/gocap/storage"
@@ -97,7 +98,7 @@ func (s *Session) usable(sp *savepoint) error {
 // Begin returns a savepoint, which is rolled back if cancelled is closed before it has ended.
 func (c Scope) Begin(ctx context.Context, level sql.IsolationLevel, cancelled <-chan struct{}) (Scope, error) {
 	nested := Scope{Tx: c.Tx}
-	caller := GoroutineID()
+	caller := callsite.GoroutineID()
 	strict := level > sql.LevelReadCommitted || c.Rules.Syntax() == sqlkind.SQLite
 	err := c.Exclusive(ctx, func(s *Session) error {
 		if err := s.usable(c.sp); err != nil {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -185,8 +186,7 @@ func (s *Session) tryRollback(rollback func() error) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second) //nolint:forbidigo // a rollback outlasts its caller's context
 	defer cancel()
-	_, err := inBackground(ctx, func() (struct{}, error) { return struct{}{}, rollback() })
-	return err
+	return await.Error(ctx, 0, rollback)
 }
 
 // forget removes an ended transaction, although savepoints may have been left open.

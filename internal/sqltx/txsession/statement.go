@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
@@ -96,7 +97,7 @@ func Statement[T any](ctx context.Context, c Scope, query string, args []any, f 
 	if c.sp != nil && (c.sp.holder.strict || c.sp.holder.goroutine != c.sp.holder.beginner) {
 		r.goroutine() // noteStatement needs the caller's
 	}
-	return inBackground(ctx, work)
+	return await.Value(ctx, 0, work) // the end of the transaction waits for work
 }
 
 func (c Scope) runNamed(ctx context.Context, kind sqlkind.Kind, query string) error {

@@ -1,4 +1,4 @@
-package txsession
+package callsite
 
 import (
 	"bytes"
@@ -7,27 +7,27 @@ import (
 	"sync"
 )
 
-// goroutine identifies a goroutine and the one that has started it.
-type goroutine struct{ id, parent uint64 }
+// Goroutine identifies a goroutine and the one that has started it.
+type Goroutine struct{ ID, Parent uint64 }
 
 // stackBuffer is large enough for the 100 frames that runtime.Stack prints at most.
 type stackBuffer [64 << 10]byte
 
 var stackBuffers = sync.Pool{New: func() any { return new(stackBuffer) }} //nolint:gochecknoglobals // it only saves allocations
 
-// currentGoroutine reads the lines "goroutine 7 [running]:" and "created by f in goroutine 1" of the
+// CurrentGoroutine reads the lines "goroutine 7 [running]:" and "created by f in goroutine 1" of the
 // caller's stack trace. Its time grows with the depth of the stack, so call it only when needed.
-func currentGoroutine() goroutine {
+func CurrentGoroutine() Goroutine {
 	buffer := stackBuffers.Get().(*stackBuffer)
 	defer stackBuffers.Put(buffer)
 	trace := buffer[:runtime.Stack(buffer[:], false)]
-	return goroutine{id: numberAfter(trace, "goroutine "), parent: numberAfter(trace, " in goroutine ")}
+	return Goroutine{ID: numberAfter(trace, "goroutine "), Parent: numberAfter(trace, " in goroutine ")}
 }
 
 // GoroutineID returns the caller's id, or 0, in a time that does not grow with the stack. It asks a new
 // goroutine for its parent, and iter.Pull switches to one without the scheduler.
 func GoroutineID() uint64 {
-	next, stop := iter.Pull(func(yield func(uint64) bool) { yield(currentGoroutine().parent) })
+	next, stop := iter.Pull(func(yield func(uint64) bool) { yield(CurrentGoroutine().Parent) })
 	defer stop()
 	id, _ := next()
 	return id
