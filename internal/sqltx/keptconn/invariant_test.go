@@ -31,6 +31,12 @@ func (p *queuePool) describe() txlimit.Usage {
 	return p.usage
 }
 
+func (p *queuePool) longestPause() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.longest
+}
+
 func (p *queuePool) acquire(ctx context.Context) (struct{}, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,13 +98,30 @@ func newService(random *rand.Rand, conns int) *service {
 		s.pool.random = rand.New(rand.NewPCG(random.Uint64(), 0)) //nolint:gosec // a seeded test
 	}
 	s.slots = txlimit.OfPool(txlimit.NewPool(s.pool, s.pool.describe), conns-1)
+	s.addKeepers()
+	return s
+}
+
+// anotherStore returns a second store on the same pool.
+func (s *service) anotherStore() *service {
+	other := &service{pool: s.pool, slots: s.slots}
+	other.addKeepers()
+	return other
+}
+
+func (s *service) addKeepers() {
 	pool := Pool[struct{}]{
 		Slots: func() *txlimit.Slots { return s.slots }, Acquire: s.pool.acquire, Release: s.pool.release,
 		Reset: func(context.Context, struct{}) bool { return true },
 	}
 	s.engines = New(pool)
+	pool.ForHandlers = true
 	s.handlers = New(pool)
-	return s
+}
+
+func (s *service) close() {
+	s.engines.Close()
+	s.handlers.Close()
 }
 
 func (s *service) plain(ctx context.Context, during func()) {
@@ -189,8 +212,7 @@ func runMix(t *testing.T, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a seeded test
 	conns := 3 + random.IntN(18)
 	s := newService(random, conns)
-	defer s.engines.Close()
-	defer s.handlers.Close()
+	defer s.close()
 	workers := pick(random, conns-1, 1+random.IntN(conns-1))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*rounds*time.Duration(workers)*txlimit.MaxStall)
 	var traffic, working sync.WaitGroup
@@ -221,9 +243,7 @@ func runMix(t *testing.T, seed uint64) {
 	if n := finished.Load(); n < int64(workers) {
 		t.Errorf("%d of %d workers have finished on a pool of %d", n, workers, conns)
 	}
-	s.pool.mu.Lock()
-	defer s.pool.mu.Unlock()
-	if s.pool.longest > txlimit.MaxHold+2*slowest {
-		t.Errorf("a pool of %d has served no waiter for %s", conns, s.pool.longest)
+	if pause := s.pool.longestPause(); pause > txlimit.MaxHold+2*slowest {
+		t.Errorf("a pool of %d has served no waiter for %s", conns, pause)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 )
 
 // peak is a service whose pool is crowded by clients that each hold a connection for requestTime.
@@ -39,8 +41,7 @@ func atPeak(t *testing.T, clients int, orders []queueOrder, test func(ctx contex
 				if order == atRandom {
 					p.pool.random = random
 				}
-				defer p.engines.Close()
-				defer p.handlers.Close()
+				defer p.close()
 				defer p.running.Wait()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -120,6 +121,64 @@ func TestSlowHandlersLeaveTheEnginesTheirConnection(t *testing.T) {
 				t.Errorf("round %d: the probe got no connection", round)
 			}
 			cancel()
+		}
+	})
+}
+
+// every uses a connection briefly at an interval.
+func (p *peak) every(ctx context.Context, interval time.Duration, use access) {
+	p.running.Go(func() {
+		for ctx.Err() == nil {
+			use(ctx, sleeping(time.Millisecond))
+			time.Sleep(interval)
+		}
+	})
+}
+
+// connectionsOfRequests returns how many connections the requests have on average during the next minutes.
+func (p *peak) connectionsOfRequests() float64 {
+	const duration = 3 * time.Minute
+	before := p.requests.Load()
+	time.Sleep(duration)
+	return float64(p.requests.Load()-before) * requestTime.Seconds() / duration.Seconds()
+}
+
+func TestManyStoresLeaveConnectionsToRequests(t *testing.T) {
+	t.Parallel()
+	for stores, want := range map[int]float64{poolSize / 2: 2, poolSize: 1} {
+		atPeak(t, 100, []queueOrder{oldestFirst, atRandom}, func(ctx context.Context, t *testing.T, p *peak) {
+			t.Helper()
+			for range stores {
+				store := p.anotherStore()
+				t.Cleanup(store.close)
+				p.every(ctx, time.Second, store.engine)
+				p.every(ctx, time.Second, store.handler)
+			}
+			time.Sleep(time.Minute)
+			if got := p.connectionsOfRequests(); got < 0.9*want {
+				t.Errorf("requests have %.1f connections beside %d stores, want %.0f", got, stores, want)
+			}
+			if pause := p.pool.longestPause(); pause > 2*requestTime {
+				t.Errorf("beside %d stores, the pool has served no waiter for %s", stores, pause)
+			}
+		})
+	}
+}
+
+// The engines' polls extend the hold, but only a handler's use replaces its connection before that is too old.
+func TestUnusedConnectionOfHandlersReturnsDuringAPeak(t *testing.T) {
+	t.Parallel()
+	atPeak(t, 300, []queueOrder{oldestFirst}, func(ctx context.Context, t *testing.T, p *peak) {
+		t.Helper()
+		p.every(ctx, time.Second, p.engine)
+		p.handler(ctx, func() {})
+		time.Sleep(txlimit.MaxHold - time.Second)
+		if kept := p.slots.Hold.Kept.Load(); kept != 2 {
+			t.Errorf("%d connections are kept soon after a message, want 2", kept)
+		}
+		time.Sleep(2 * time.Second)
+		if got := p.connectionsOfRequests(); got < poolSize-1.1 {
+			t.Errorf("requests have %.1f connections, want all but that of the engines", got)
 		}
 	})
 }
