@@ -149,7 +149,7 @@ type Store struct {
 //   - With clientFoundRows=true, storing a received batch takes four statements
 //     instead of one.
 func New(db *gorm.DB, cfg Config) *Store {
-	s := &Store{db: db, cfg: cfg}
+	s := &Store{db: db, cfg: cfg, kept: keptConns{keepers: &keepers{}}}
 	s.expected = sync.OnceValues(s.expectedSchema)
 	s.err = errors.Join(cfg.Validate(), s.usePool())
 	return s
@@ -246,8 +246,7 @@ func (f closerFunc) Close() error { return f() }
 func (s *Store) closeAll() (err error) {
 	s.background.stop()
 	err = s.following.close()
-	s.kept.engines.Close()
-	s.kept.handlers.Close()
+	s.kept.leave()
 	if s.err == nil {
 		err = errors.Join(err, s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}
