@@ -61,6 +61,7 @@ func table() []row {
 		{pkg: "storage/internal/control", ours: []string{"storage"}},
 		{pkg: "storage/internal/rowfilter", ours: []string{"storage", "internal/*"}},
 		{pkg: "storage/internal/txend"},
+		{pkg: "storage/internal/perpool"},
 
 		// Mechanics. Those of the rows are for the engines only, else a
 		// transport could reach storage through them.
@@ -238,7 +239,7 @@ func adapter(pkg, suite string, mods ...string) row {
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "internal/sagabatch", "internal/sqltx/txlimit", "internal/sqltx/keptconn", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
-		r.ours = append(r.ours, "internal/sqltx/ctxpool", "storage/internal/gormctx")
+		r.ours = append(r.ours, "internal/sqltx/ctxpool", "storage/internal/gormctx", "storage/internal/perpool")
 	}
 	return r
 }

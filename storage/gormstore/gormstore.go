@@ -149,9 +149,12 @@ type Store struct {
 //   - With clientFoundRows=true, storing a received batch takes four statements
 //     instead of one.
 func New(db *gorm.DB, cfg Config) *Store {
-	s := &Store{db: db, cfg: cfg, kept: keptConns{keepers: &keepers{}}}
+	s := &Store{db: db, cfg: cfg}
 	s.expected = sync.OnceValues(s.expectedSchema)
 	s.err = errors.Join(cfg.Validate(), s.usePool())
+	if s.err == nil && s.keepsConns() {
+		s.joinKeepers()
+	}
 	return s
 }
 
@@ -198,7 +201,7 @@ func (s *Store) usePool() error {
 		s.reader = p.ReadPool()
 	}
 	s.own = pool
-	if s.sqlDB != nil && !s.caps.Embedded {
+	if s.keepsConns() {
 		s.keepConns()
 	}
 	k, ok := pool.(StatementKeeper)
@@ -246,7 +249,9 @@ func (f closerFunc) Close() error { return f() }
 func (s *Store) closeAll() (err error) {
 	s.background.stop()
 	err = s.following.close()
-	s.kept.leave()
+	if s.kept.leave != nil {
+		err = errors.Join(err, s.kept.leave())
+	}
 	if s.err == nil {
 		err = errors.Join(err, s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}

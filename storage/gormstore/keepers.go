@@ -2,62 +2,38 @@ package gormstore
 
 import (
 	"database/sql"
-	"runtime"
-	"sync"
-	"weak"
 
 	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/storage/internal/perpool"
 )
 
-// keepers keep connections for all stores on one *sql.DB. With a pair for each store, several buses would keep
-// most of a small pool idle. The zero value keeps none.
-type keepers struct {
-	engines, handlers *keptconn.Keeper[*sql.Conn]
+// keepers keep connections for all stores on one pool. With a pair for each store, several buses could keep a
+// whole pool idle. The zero value keeps none.
+type keepers struct{ engines, handlers *keptconn.Keeper[*sql.Conn] }
 
-	stores int // the open ones that use them; guarded by sharedKeepers
-}
+var sharedKeepers perpool.Values[sql.DB, keepers] //nolint:gochecknoglobals // stores on one pool know nothing of each other
 
-// sharedKeepers has weak pointers, because a store on the application's pool need not be closed.
-var sharedKeepers = struct { //nolint:gochecknoglobals // stores on one pool know nothing of each other
-	sync.Mutex
-
-	of map[weak.Pointer[sql.DB]]weak.Pointer[keepers]
-}{of: map[weak.Pointer[sql.DB]]weak.Pointer[keepers]{}}
-
-// joinKeepers returns the keepers of db. If no open store has them, it creates them from pool.
-func joinKeepers(db *sql.DB, pool keptconn.Pool[*sql.Conn]) *keepers {
-	sharedKeepers.Lock()
-	defer sharedKeepers.Unlock()
-	key := weak.Make(db)
-	previous, known := sharedKeepers.of[key]
-	if !known {
-		runtime.AddCleanup(db, forgetKeepers, key)
+// joinKeepers gives a valid store on a database server the keepers of its pool. It is the last step of New,
+// because other stores may call s.slots from then on.
+func (s *Store) joinKeepers() {
+	db := s.sqlDB
+	if s.native != nil {
+		db = s.native.SharedDB()
 	}
-	k := previous.Value()
-	if k == nil || k.stores == 0 {
-		k = &keepers{engines: keptconn.New(pool)}
+	s.kept.keepers, s.kept.leave = sharedKeepers.Join(db, func() keepers {
+		pool := keptconn.Pool[*sql.Conn]{
+			Slots: s.slots, Acquire: db.Conn, Reset: resetSession, Valid: isValid,
+			Release: func(c *sql.Conn) { _ = c.Close() }, // it fails only if the connection is closed already
+		}
+		engines := keptconn.New(pool)
 		pool.ForHandlers = true
-		k.handlers = keptconn.New(pool)
-		sharedKeepers.of[key] = weak.Make(k)
-	}
-	k.stores++
-	return k
+		return keepers{engines: engines, handlers: keptconn.New(pool)}
+	})
 }
 
-func forgetKeepers(db weak.Pointer[sql.DB]) {
-	sharedKeepers.Lock()
-	defer sharedKeepers.Unlock()
-	delete(sharedKeepers.of, db)
-}
-
-// leave is called once by each store. The last call closes the keepers.
-func (k *keepers) leave() {
-	sharedKeepers.Lock()
-	k.stores--
-	last := k.stores <= 0
-	sharedKeepers.Unlock()
-	if last {
-		k.engines.Close()
-		k.handlers.Close()
-	}
+// Close implements io.Closer.
+func (k keepers) Close() error {
+	k.engines.Close()
+	k.handlers.Close()
+	return nil
 }

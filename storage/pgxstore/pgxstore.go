@@ -21,7 +21,6 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/keptconn"
 	"github.com/capbus/gocap/internal/sqltx/nativetx"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -94,7 +93,8 @@ type driver struct {
 	results   *sql.DB // see resultConnector
 	lateBegin bool    // BEGIN may be sent with the first statement
 
-	kept *keptconn.Keeper[*pgxpool.Conn] // for handlers; nil if the pool has hooks
+	shared      poolShare
+	leaveShared func() error
 
 	direct atomic.Bool // it is known that there is no pooler
 	pooled atomic.Bool // it is known that there is one
@@ -109,7 +109,7 @@ func newDriver(pool *pgxpool.Pool) *driver {
 		db: openDB(pool), results: sql.OpenDB(resultConnector{}),
 		lateBegin: !traced && cfg.ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeSimpleProtocol,
 	}
-	d.kept = d.newKeeper()
+	d.shared, d.leaveShared = poolShares.Join(pool, d.newPoolShare)
 	return d
 }
 
@@ -136,6 +136,5 @@ func (d *driver) Exhausted() bool { return d.pool.Stat().AcquiredConns() >= d.cf
 // Close leaves the pool open.
 func (d *driver) Close() error {
 	d.stop()
-	d.kept.Close()
-	return errors.Join(d.db.Close(), d.results.Close())
+	return errors.Join(d.leaveShared(), d.db.Close(), d.results.Close())
 }

@@ -98,18 +98,6 @@ func newService(random *rand.Rand, conns int) *service {
 		s.pool.random = rand.New(rand.NewPCG(random.Uint64(), 0)) //nolint:gosec // a seeded test
 	}
 	s.slots = txlimit.OfPool(txlimit.NewPool(s.pool, s.pool.describe), conns-1)
-	s.addKeepers()
-	return s
-}
-
-// anotherStore returns a second store on the same pool.
-func (s *service) anotherStore() *service {
-	other := &service{pool: s.pool, slots: s.slots}
-	other.addKeepers()
-	return other
-}
-
-func (s *service) addKeepers() {
 	pool := Pool[struct{}]{
 		Slots: func() *txlimit.Slots { return s.slots }, Acquire: s.pool.acquire, Release: s.pool.release,
 		Reset: func(context.Context, struct{}) bool { return true },
@@ -117,6 +105,7 @@ func (s *service) addKeepers() {
 	s.engines = New(pool)
 	pool.ForHandlers = true
 	s.handlers = New(pool)
+	return s
 }
 
 func (s *service) close() {

@@ -143,28 +143,6 @@ func (p *peak) connectionsOfRequests() float64 {
 	return float64(p.requests.Load()-before) * requestTime.Seconds() / duration.Seconds()
 }
 
-func TestManyStoresLeaveConnectionsToRequests(t *testing.T) {
-	t.Parallel()
-	for stores, want := range map[int]float64{poolSize / 2: 2, poolSize: 1} {
-		atPeak(t, 100, []queueOrder{oldestFirst, atRandom}, func(ctx context.Context, t *testing.T, p *peak) {
-			t.Helper()
-			for range stores {
-				store := p.anotherStore()
-				t.Cleanup(store.close)
-				p.every(ctx, time.Second, store.engine)
-				p.every(ctx, time.Second, store.handler)
-			}
-			time.Sleep(time.Minute)
-			if got := p.connectionsOfRequests(); got < 0.9*want {
-				t.Errorf("requests have %.1f connections beside %d stores, want %.0f", got, stores, want)
-			}
-			if pause := p.pool.longestPause(); pause > 2*requestTime {
-				t.Errorf("beside %d stores, the pool has served no waiter for %s", stores, pause)
-			}
-		})
-	}
-}
-
 // The engines' polls extend the hold, but only a handler's use replaces its connection before that is too old.
 func TestUnusedConnectionOfHandlersReturnsDuringAPeak(t *testing.T) {
 	t.Parallel()
@@ -173,10 +151,12 @@ func TestUnusedConnectionOfHandlersReturnsDuringAPeak(t *testing.T) {
 		p.every(ctx, time.Second, p.engine)
 		p.handler(ctx, func() {})
 		time.Sleep(txlimit.MaxHold - time.Second)
-		if kept := p.slots.Hold.Kept.Load(); kept != 2 {
-			t.Errorf("%d connections are kept soon after a message, want 2", kept)
+		begun := time.Now()
+		p.handler(ctx, func() {})
+		if waited := time.Since(begun); waited > 0 {
+			t.Errorf("the next message has waited %s for a connection", waited)
 		}
-		time.Sleep(2 * time.Second)
+		time.Sleep(txlimit.MaxHold + time.Second)
 		if got := p.connectionsOfRequests(); got < poolSize-1.1 {
 			t.Errorf("requests have %.1f connections, want all but that of the engines", got)
 		}

@@ -32,6 +32,8 @@ type Driver interface {
 	MaxTx() int
 	// SharedPool identifies the pool to which that limit applies.
 	SharedPool() txlimit.Pool
+	// SharedDB returns a handle on the pool that all its stores have in common.
+	SharedDB() *sql.DB
 	// Exhausted reports whether all connections of the pool are in use.
 	Exhausted() bool
 	// DetectPooler finds out whether connections lead to a pooler such as PgBouncer. Until then,

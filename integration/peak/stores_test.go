@@ -1,0 +1,68 @@
+package peak
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/pgxstore"
+)
+
+// pools have functions that return a new pool, and a way to open stores on it.
+func pools() map[string]func(*testing.T) func(prefix string) *gormstore.Store {
+	return map[string]func(*testing.T) func(string) *gormstore.Store{
+		"own": func(t *testing.T) func(string) *gormstore.Store {
+			t.Helper()
+			db := open(t, "own", nil).DB()
+			return func(prefix string) *gormstore.Store { return gormstore.New(db, gormstore.Config{TablePrefix: prefix}) }
+		},
+		"pgx": func(t *testing.T) func(string) *gormstore.Store {
+			t.Helper()
+			cfg, err := pgxpool.ParseConfig(harness.NewPostgres(t))
+			harness.Must(t, err)
+			cfg.MaxConns = conns
+			pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
+			harness.Must(t, err)
+			t.Cleanup(pool.Close)
+			return func(prefix string) *gormstore.Store { return pgxstore.New(pool, pgxstore.Config{TablePrefix: prefix}) }
+		},
+	}
+}
+
+// If each store kept its own connections, the idle buses would leave none for requests or handlers. The first
+// store of the pool is invalid, and the second is closed before the peak.
+func TestBusKeepsUpBesideManyOthersOnItsPool(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for name, newPool := range pools() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onPool := newPool(t)
+			newStore := func(prefix string) *gormstore.Store {
+				store := onPool(prefix)
+				t.Cleanup(func() { harness.Must(t, store.Close()) })
+				return store
+			}
+			if newStore("not valid").Validate() == nil {
+				t.Fatal("the prefix is accepted")
+			}
+			closed := newStore("closed")
+			s := newService(t, newStore(""))
+			for i := range conns {
+				idle := &service{T: t, store: newStore(fmt.Sprint("idle", i))}
+				idle.start(func(context.Context, int64) error { return nil }, 1)
+			}
+			harness.Must(t, closed.Close())
+			s.start(s.record, 4)
+			stop := s.crowd(60, hold, inGorm)
+			s.keepsUp("handled", s.handled.Load)
+			stop()
+			s.expectEffects()
+		})
+	}
+}
