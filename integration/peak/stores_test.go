@@ -2,10 +2,13 @@ package peak
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+	gormpostgres "gorm.io/driver/postgres"
+	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
@@ -13,12 +16,17 @@ import (
 	"github.com/capbus/gocap/storage/pgxstore"
 )
 
-// pools have functions that return a new pool, and a way to open stores on it.
+// pools has a function for each kind of pool. It creates one, and returns the function that opens a store on it.
 func pools() map[string]func(*testing.T) func(prefix string) *gormstore.Store {
 	return map[string]func(*testing.T) func(string) *gormstore.Store{
 		"own": func(t *testing.T) func(string) *gormstore.Store {
 			t.Helper()
-			db := open(t, "own", nil).DB()
+			pool, err := sql.Open("pgx", harness.NewPostgres(t))
+			harness.Must(t, err)
+			t.Cleanup(func() { harness.Must(t, pool.Close()) })
+			pool.SetMaxOpenConns(conns)
+			db, err := gorm.Open(gormpostgres.New(gormpostgres.Config{Conn: pool}), harness.QuietGORM())
+			harness.Must(t, err)
 			return func(prefix string) *gormstore.Store { return gormstore.New(db, gormstore.Config{TablePrefix: prefix}) }
 		},
 		"pgx": func(t *testing.T) func(string) *gormstore.Store {
