@@ -122,14 +122,15 @@ func TestSlowHandlersLeaveJoinTxTwoConnections(t *testing.T) {
 
 func TestStopAfterAFullPoolLeavesNoGoroutine(t *testing.T) { //nolint:paralleltest // it looks at all goroutines
 	each(t, func(s *service) {
-		before := goleak.IgnoreCurrent()
+		// After a slow write, pgx reads in the background until that connection of the application's pool is used again.
+		ignored := []goleak.Option{goleak.IgnoreCurrent(), goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")}
 		s.start(s.record, 4)
 		stop := s.crowd(2*conns, 50*time.Millisecond, inGorm)
 		testwait.Eventually(s.T, "messages are handled", func() bool { return s.handled.Load() >= 20 })
 		stop()
 		harness.Stop(s.T, s.bus)
-		if !testwait.NewBudget(testwait.Timeout).Poll(func() bool { return goleak.Find(before) == nil }) {
-			s.Error(goleak.Find(before))
+		if !testwait.NewBudget(testwait.Timeout).Poll(func() bool { return goleak.Find(ignored...) == nil }) {
+			s.Error(goleak.Find(ignored...))
 		}
 	}, "own", "pgx")
 }
