@@ -61,7 +61,7 @@ func table() []row {
 		{pkg: "storage/internal/control", ours: []string{"storage"}},
 		{pkg: "storage/internal/rowfilter", ours: []string{"storage", "internal/*"}},
 		{pkg: "storage/internal/txend"},
-		{pkg: "storage/internal/perpool"},
+		{pkg: "storage/internal/perpool", testOurs: []string{"internal/*"}},
 
 		// Mechanics. Those of the rows are for the engines only, else a
 		// transport could reach storage through them.
