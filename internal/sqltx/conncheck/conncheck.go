@@ -17,22 +17,19 @@ const (
 	defaultAfter = 5 * time.Second
 	// defaultTimeout is how long it may take to answer.
 	defaultTimeout = time.Second
+	// closeTimeout bounds Close.
+	closeTimeout = 500 * time.Millisecond
 )
-
-// closeTimeout bounds Close.
-const closeTimeout = 500 * time.Millisecond
 
 // Close closes a pool. Some drivers say goodbye and wait for an answer, one
 // connection after the other; those that a network has forgotten end later.
 func Close(pool io.Closer) error {
 	closed := make(chan error, 1)
 	go func() { closed <- pool.Close() }()
-	t := time.NewTimer(closeTimeout)
-	defer t.Stop()
 	select {
 	case err := <-closed:
 		return err
-	case <-t.C:
+	case <-time.After(closeTimeout):
 		return nil
 	}
 }
@@ -50,7 +47,7 @@ type Pool struct {
 	suspect atomic.Pointer[time.Time] // when a statement last had no answer in time, or Lost was called
 }
 
-// Failed is notified of each statement that has failed. Where its time was up, the
+// Failed is notified of the error of each statement, which may be nil. Where its time was up, the
 // connections that are idle by now are asked before they are used, however long
 // they were.
 func (p *Pool) Failed(err error) {
@@ -65,10 +62,7 @@ func (p *Pool) Lost() { p.suspect.Store(new(time.Now())) }
 
 // Moved is notified that the server takes no changes: it is a replica, and the address may
 // lead to another one since. Connections that are idle by now are not used again.
-func (p *Pool) Moved() {
-	now := time.Now()
-	p.silent.Store(&now)
-}
+func (p *Pool) Moved() { p.silent.Store(new(time.Now())) }
 
 // Check reports why a connection cannot be used that has been idle since the given time.
 // It calls ping if the connection may be broken.

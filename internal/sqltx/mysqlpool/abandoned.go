@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )
 
 // When a context ends during a statement, the driver only closes its socket. A session that waits for a lock does
@@ -90,7 +92,8 @@ func (c *conn) noteAbandoned(statement string, err error) {
 	if !unanswered || c.session.id == 0 || c.driverConn.IsValid() { // a valid connection has not sent the statement
 		return
 	}
-	if changesSchema(statement) {
+	// A migration that takes longer than its caller waits is left to finish. It would otherwise begin again at each start.
+	if sqlkind.CreatesOrAlters(statement) {
 		return
 	}
 	left := abandoned{session: c.session}
@@ -100,18 +103,6 @@ func (c *conn) noteAbandoned(statement string, err error) {
 	left.mayCommit = strings.HasPrefix(verb, "COMMIT") || !c.inTx && !strings.HasPrefix(verb, "SELECT")
 	c.session = session{}
 	c.killer.add(left)
-}
-
-// changesSchema reports a statement that is left to finish. A migration that takes longer than its caller waits
-// would otherwise begin again at each start.
-func changesSchema(statement string) bool {
-	for line := range strings.Lines(statement) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "--") {
-			verb := strings.ToUpper(line[:min(len(line), len("CREATE"))])
-			return verb == "CREATE" || strings.HasPrefix(verb, "ALTER")
-		}
-	}
-	return false
 }
 
 // killer ends abandoned sessions one after the other, on a connection outside the pool. Its goroutine runs

@@ -1,7 +1,9 @@
 package mysqlpool
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -65,17 +67,11 @@ func canInterpolate(ctx context.Context, session driver.Conn) (bool, error) {
 	if !ok {
 		return false, nil
 	}
-	rows, err := querier.QueryContext(ctx, "SELECT @@character_set_client, @@character_set_connection", nil)
-	if err != nil {
-		return false, fmt.Errorf("read the session's character set: %w", err)
+	charsets, err := firstRow(ctx, querier, "SELECT @@character_set_client, @@character_set_connection")
+	if err != nil || len(charsets) != 2 {
+		return false, fmt.Errorf("read the session's character set: %w", cmp.Or(err, sql.ErrNoRows))
 	}
-	values := make([]driver.Value, 2)
-	err = rows.Next(values)
-	client := fmt.Sprintf("%s", values[0])
-	connection := fmt.Sprintf("%s", values[1])
-	switch err := errors.Join(err, rows.Close()); {
-	case err != nil:
-		return false, fmt.Errorf("read the session's character set: %w", err)
+	switch client, connection := charsets[0], charsets[1]; {
 	case !slices.Contains([]string{"big5", "cp932", "gb18030", "gbk", "sjis"}, client):
 		return true, nil
 	case client != connection:

@@ -215,9 +215,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 }
 
 func (c *conn) failed(err error) error {
-	if err != nil {
-		c.pool.Failed(err)
-	}
+	c.pool.Failed(err)
 	return c.answered(err)
 }
 

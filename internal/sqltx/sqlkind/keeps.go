@@ -35,6 +35,9 @@ func mayHideStatement(query string) bool {
 	return rest != ""
 }
 
+// CreatesOrAlters reports whether a MySQL statement begins with CREATE or ALTER.
+func CreatesOrAlters(query string) bool { return MySQL.hasWord(query, 1, "CREATE", "ALTER") }
+
 // CreatesProcedure reports whether a MySQL statement seems to create a stored procedure.
 func CreatesProcedure(query string) bool {
 	return MySQL.hasWord(query, 1, "CREATE") && MySQL.hasWord(query, len(query), "PROCEDURE")
