@@ -28,7 +28,7 @@ func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), er
 	if !slots.LimitsRequests() {
 		return ctx, func() {}, nil
 	}
-	nested, unregister := slots.Register(callsite.GoroutineID())
+	nested, unregister := slots.Callers.Enter(callsite.GoroutineID())
 	if b.hasSlot(ctx, slots) {
 		return ctx, unregister, nil
 	}

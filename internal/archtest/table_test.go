@@ -71,7 +71,7 @@ func table() []row {
 		{pkg: "internal/msgtype", ours: []string{"transport"}},
 		{pkg: "internal/contract", ours: []string{"transport", "internal/*", "internal/jsonbody", "internal/msgtype", "internal/payload"}, testOurs: []string{"codec/*"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
-		{pkg: "internal/sqltx/txlimit", ours: []string{"storage"}},
+		{pkg: "internal/sqltx/txlimit", ours: []string{"storage", "internal/*"}},
 		{pkg: "internal/sqltx/keptconn", ours: []string{"internal/sqltx/txlimit"}},
 		{pkg: "internal/sqltx/txsession", ours: []string{"storage", "internal/*"}},
 		{pkg: "internal/sqltx/ctxpool", ours: []string{"internal/sqltx/txsession", "internal/*"}},

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -141,7 +142,7 @@ func (x *inboxTx) begin(ctx context.Context) (storage.Tx, error) {
 }
 
 func (x *inboxTx) leavePooler(wasOpen bool) {
-	x.slots.pooler.leave(txEnd{wasOpen: wasOpen, lease: x.lease.Number(), duration: x.lease.Duration(), starved: x.lease.Starved() && x.slots.server.MayHavePooler()})
+	x.slots.pooler.leave(txEnd{wasOpen: wasOpen, lease: x.lease.Number(), duration: x.lease.Duration(), starved: x.lease.Starved() && txlimit.MayHavePooler(x.slots.store)})
 }
 
 // PoolerLimit returns how many transactions may be open since heartbeats have waited behind them, how many
