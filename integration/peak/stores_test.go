@@ -3,6 +3,7 @@ package peak
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxstore"
 )
@@ -73,4 +75,28 @@ func TestBusKeepsUpBesideManyOthersOnItsPool(t *testing.T) {
 			s.expectEffects()
 		})
 	}
+}
+
+// The new store cannot see that its pool reuses connections, because none is idle.
+func TestStoreThatIsCreatedAtAPeakKeepsUp(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	onPool := pools()["own"](t)
+	migrating := onPool("")
+	harness.Must(t, errors.Join(migrating.Migrate(t.Context()), migrating.Close()))
+	first := newService(t, onPool("first"))
+	t.Cleanup(func() { harness.Must(t, first.store.Close()) })
+	first.start(func(context.Context, int64) error { return nil }, 1)
+	stopFirst := first.crowd(2*conns, hold, inGorm)
+	testwait.Eventually(t, "the peak has begun", func() bool { return first.published.Load() >= 2*conns })
+
+	s := &service{T: t, store: onPool("")}
+	t.Cleanup(func() { harness.Must(t, s.store.Close()) })
+	s.db = s.store.ContextDB()
+	s.start(s.record, 4)
+	stop := s.crowd(40, hold, inGorm)
+	s.keepsUp("handled", s.handled.Load)
+	stop()
+	stopFirst()
+	s.expectEffects()
 }

@@ -9,7 +9,12 @@ import (
 
 // keepers keep connections for all stores on one pool. With a pair for each store, several buses could keep a
 // whole pool idle. The zero value keeps none.
-type keepers struct{ engines, handlers *keptconn.Keeper[*sql.Conn] }
+type keepers struct {
+	engines, handlers *keptconn.Keeper[*sql.Conn]
+
+	// servesHandlers reports keptConns.forHandlers of the first store. A store that is created at a peak sees no idle connection.
+	servesHandlers func() bool
+}
 
 var sharedKeepers perpool.Values[sql.DB, keepers] //nolint:gochecknoglobals // stores on one pool know nothing of each other
 
@@ -27,8 +32,11 @@ func (s *Store) joinKeepers() {
 		}
 		engines := keptconn.New(pool)
 		pool.ForHandlers = true
-		return keepers{engines: engines, handlers: keptconn.New(pool)}
+		return keepers{engines: engines, handlers: keptconn.New(pool), servesHandlers: s.kept.forHandlers.Load}
 	})
+	if s.kept.servesHandlers() {
+		s.kept.forHandlers.Store(true)
+	}
 }
 
 // Close implements io.Closer.
