@@ -1,7 +1,9 @@
 package gormstore
 
 import (
+	"context"
 	"database/sql"
+	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/sqltx/keptconn"
 	"github.com/capbus/gocap/storage/internal/perpool"
@@ -14,6 +16,10 @@ type keepers struct {
 
 	// servesHandlers reports keptConns.forHandlers of the first store. A store that is created at a peak sees no idle connection.
 	servesHandlers func() bool
+	// joined counts the stores, including those that are closed by now.
+	joined *atomic.Int64
+	// caller is the context of the engines' latest use. It is nil unless the pool is a driver's own.
+	caller *atomic.Pointer[context.Context]
 }
 
 var sharedKeepers perpool.Values[sql.DB, keepers] //nolint:gochecknoglobals // stores on one pool know nothing of each other
@@ -30,13 +36,29 @@ func (s *Store) joinKeepers() {
 			Slots: s.slots, Acquire: db.Conn, Reset: resetSession, Valid: isValid,
 			Release: func(c *sql.Conn) { _ = c.Close() }, // it fails only if the connection is closed already
 		}
-		engines := keptconn.New(pool)
+		k := keepers{servesHandlers: s.kept.forHandlers.Load, joined: new(atomic.Int64)}
+		forEngines := pool
+		if s.native != nil {
+			k.caller = new(atomic.Pointer[context.Context])
+			forEngines.Acquire = func(ctx context.Context) (*sql.Conn, error) { return connFor(ctx, *k.caller.Load(), db) }
+		}
 		pool.ForHandlers = true
-		return keepers{engines: engines, handlers: keptconn.New(pool), servesHandlers: s.kept.forHandlers.Load}
+		k.engines = keptconn.New(forEngines)
+		k.handlers = keptconn.New(pool)
+		return k
 	})
+	s.kept.joined.Add(1)
 	if s.kept.servesHandlers() {
 		s.kept.forHandlers.Store(true)
 	}
+}
+
+// connFor takes a connection with the values of caller, because a hook of a pgx pool may fail without them.
+func connFor(ctx, caller context.Context, db *sql.DB) (*sql.Conn, error) {
+	acquiring, cancel := context.WithCancel(context.WithoutCancel(caller))
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	return db.Conn(acquiring)
 }
 
 // Close implements io.Closer.

@@ -44,8 +44,8 @@ func (c poolConnector) Connect(ctx context.Context) (sqldriver.Conn, error) {
 }
 
 // openDB returns a database/sql handle that holds no connection between its calls.
-func openDB(pool *pgxpool.Pool) *sql.DB {
-	db := sql.OpenDB(poolConnector{stdlib.GetPoolConnector(pool), pool})
+func openDB(pool *pgxpool.Pool, options ...stdlib.OptionOpenDB) *sql.DB {
+	db := sql.OpenDB(poolConnector{stdlib.GetPoolConnector(pool, options...), pool})
 	db.SetMaxIdleConns(0)
 	return db
 }

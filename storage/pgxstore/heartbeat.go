@@ -129,22 +129,26 @@ func connect(ctx context.Context, cfg *pgxpool.Config) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-func prepare(ctx context.Context, cfg *pgxpool.Config, conn *pgx.Conn) (err error) {
+func prepare(ctx context.Context, cfg *pgxpool.Config, conn *pgx.Conn) error {
 	if cfg.AfterConnect != nil {
 		if err := cfg.AfterConnect(ctx, conn); err != nil {
 			return err
 		}
 	}
-	accepted := true
-	if cfg.PrepareConn != nil {
-		accepted, err = cfg.PrepareConn(ctx, conn)
-	} else if before := cfg.BeforeAcquire; before != nil { //nolint:staticcheck // the pool still honours it
-		accepted = before(ctx, conn)
-	}
+	accepted, err := accept(ctx, cfg, conn)
 	if err == nil && !accepted {
 		return errors.New("pgxstore: a hook of the pool has refused the connection")
 	}
 	return err
+}
+
+// accept runs the hook that the pool would run before it hands out a connection.
+func accept(ctx context.Context, cfg *pgxpool.Config, conn *pgx.Conn) (bool, error) {
+	if cfg.PrepareConn != nil {
+		return cfg.PrepareConn(ctx, conn)
+	}
+	before := cfg.BeforeAcquire //nolint:staticcheck // the pool still honours it
+	return before == nil || before(ctx, conn), nil
 }
 
 // closeConn closes a connection that the pool does not own.
