@@ -1,0 +1,46 @@
+package pgxstore_test
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/testwait"
+)
+
+// The hook has no context, and runs on the goroutine of the engines' next statement.
+func TestDeadlineEndsAfterReleaseOnAKeptConnection(t *testing.T) {
+	t.Parallel()
+	const unanswered = "unanswered"
+	s := newSite(t, func(cfg *pgxpool.Config) {
+		cfg.AfterRelease = func(conn *pgx.Conn) bool {
+			if conn.PgConn().CustomData()[unanswered] == nil {
+				return true
+			}
+			_, err := conn.Exec(context.WithoutCancel(t.Context()), "SELECT pg_sleep(3600)")
+			return err == nil
+		}
+	})
+	kept, err := nativetx.Of(s.DB()).SharedDB().Conn(t.Context())
+	must(t, err)
+	err = testwait.Call(t, "the reset", func() error {
+		return kept.Raw(func(raw any) error {
+			conn := raw.(*stdlib.Conn)
+			conn.Conn().PgConn().CustomData()[unanswered] = true
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			return conn.ResetSession(ctx)
+		})
+	})
+	if !errors.Is(err, driver.ErrBadConn) {
+		t.Errorf("the reset returns %v, want ErrBadConn", err)
+		must(t, kept.Close())
+	}
+}
