@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -67,6 +68,35 @@ func TestBusKeepsUpWhileAnotherWaitsForALock(t *testing.T) {
 		harness.Must(s.T, lock.Rollback().Error)
 		stop()
 		harness.Stop(s.T, neighbour.bus)
+	})
+}
+
+// Each failed statement costs a kept connection, whose replacement has to wait in the pool's queue.
+func TestTimedBusIsReadyWhileTheStatementsOfAnotherFail(t *testing.T) { //nolint:paralleltest // it measures real time
+	testenv.Timed(t)
+	besideNeighbour(t, func(s, neighbour *service) {
+		s.fixedRate = true
+		stop := s.crowd(60, hold, inGorm)
+		defer stop()
+		s.keepsUp("handled", s.handled.Load)
+		harness.Must(s.T, s.store.DB().Exec("ALTER TABLE neighbour_published RENAME TO hidden").Error)
+		repeat(s.T, 1, func() {
+			neighbour.bus.Ready(s.Context())
+			time.Sleep(10 * time.Millisecond)
+		})
+		failed := 0
+		for range 10 {
+			time.Sleep(time.Second)
+			probe, cancel := context.WithTimeout(s.Context(), 500*time.Millisecond)
+			if !s.bus.Ready(probe) {
+				failed++
+			}
+			cancel()
+		}
+		if failed > 2 { // the other store's first error costs a connection
+			s.Errorf("%d of 10 readiness probes have failed", failed)
+		}
+		harness.Must(s.T, s.store.DB().Exec("ALTER TABLE hidden RENAME TO neighbour_published").Error)
 	})
 }
 

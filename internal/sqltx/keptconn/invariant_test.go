@@ -103,7 +103,7 @@ func newService(random *rand.Rand, conns int) *service {
 		Reset: func(context.Context, struct{}) bool { return true },
 	}
 	s.engines = New(pool)
-	pool.ForHandlers = true
+	pool.ReturnsUnused = true
 	s.handlers = New(pool)
 	return s
 }
