@@ -28,6 +28,7 @@ type TxSlots struct {
 	pool  *txlimit.Slots // shared with the other buses on the pool
 	hold  time.Duration  // the longest that one may be open; 0: no bound
 
+	server txlimit.Pool
 	pooler poolerLimit
 
 	spares  atomic.Int64 // spare workers that run
@@ -40,7 +41,7 @@ type TxSlots struct {
 
 // NewTxSlots returns the slots of a storage. If it has only one, a transaction may be open for hold.
 func NewTxSlots(store storage.Storage, hold time.Duration) *TxSlots {
-	p := &TxSlots{store: store, pool: txlimit.Of(store)}
+	p := &TxSlots{store: store, pool: txlimit.Of(store), server: txlimit.PoolOf(store)}
 	if p.pool.Size() == 1 { // the heartbeats may wait for it, too
 		p.hold = hold
 	}
@@ -285,6 +286,6 @@ func timedOut(err error) bool {
 // Otherwise, failing to begin does not count as an attempt, because handlers queue for
 // connections. It does count if the handler asks for the transaction after its own timeout.
 func (p *TxSlots) blocksItself(r *engine.Row, failed error) bool {
-	singleWriter := p.pool.Size() == 1 && !txlimit.IsRemote(p.store)
+	singleWriter := p.pool.Size() == 1 && !p.server.IsRemote()
 	return singleWriter && strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
 }

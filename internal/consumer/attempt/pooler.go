@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -142,7 +141,7 @@ func (x *inboxTx) begin(ctx context.Context) (storage.Tx, error) {
 }
 
 func (x *inboxTx) leavePooler(wasOpen bool) {
-	x.slots.pooler.leave(txEnd{wasOpen: wasOpen, lease: x.lease.Number(), duration: x.lease.Duration(), starved: x.lease.Starved() && txlimit.MayHavePooler(x.slots.store)})
+	x.slots.pooler.leave(txEnd{wasOpen: wasOpen, lease: x.lease.Number(), duration: x.lease.Duration(), starved: x.lease.Starved() && x.slots.server.MayHavePooler()})
 }
 
 // PoolerLimit returns how many transactions may be open since heartbeats have waited behind them, how many

@@ -12,7 +12,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Pool describes a pool, which several storages may use. A storage embeds it, so it must have no exported method.
+// Pool is embedded by a storage to describe its pool, which other storages may use too.
 type Pool struct {
 	identity any
 	usage    func() Usage
@@ -36,16 +36,16 @@ func OnServer(p Pool, direct func() bool) Pool {
 	return p
 }
 
-// IsRemote reports whether a storage's database is known to be a server.
-func IsRemote(store storage.Storage) bool { return poolOf(store).direct != nil }
+// IsRemote reports whether the database is known to be a server.
+func (p Pool) IsRemote() bool { return p.direct != nil }
 
 // MayHavePooler reports whether transactions may wait for connections that other processes use too.
-func MayHavePooler(store storage.Storage) bool { return IsRemote(store) && !poolOf(store).direct() }
+func (p Pool) MayHavePooler() bool { return p.IsRemote() && !p.direct() }
 
 func (p Pool) connectionPool() Pool { return p }
 
-// poolOf returns a storage's Pool, or the zero value.
-func poolOf(store storage.Storage) Pool {
+// PoolOf returns a storage's Pool, or the zero value.
+func PoolOf(store storage.Storage) Pool {
 	if p, ok := storage.As[interface{ connectionPool() Pool }](store); ok {
 		return p.connectionPool()
 	}
@@ -54,7 +54,7 @@ func poolOf(store storage.Storage) Pool {
 
 // SamePool reports whether two storages are known to use one pool.
 func SamePool(a, b storage.Storage) bool {
-	return poolOf(a).identity != nil && poolOf(a).identity == poolOf(b).identity
+	return PoolOf(a).identity != nil && PoolOf(a).identity == PoolOf(b).identity
 }
 
 // key includes the size, because an application can resize its pool between two starts.
@@ -75,7 +75,7 @@ func Of(store storage.Storage) *Slots {
 	if !ok || limiter.MaxTx() <= 0 {
 		return &Slots{}
 	}
-	if pool := poolOf(store); pool.identity != nil {
+	if pool := PoolOf(store); pool.identity != nil {
 		return OfPool(pool, limiter.MaxTx())
 	}
 	if reflect.ValueOf(limiter).Comparable() {
