@@ -1,42 +1,29 @@
 package gormstore
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"sync/atomic"
-	"time"
 
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/internal/sqltx/keptconn"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
-)
-
-// A store is troubled while maxBlocked of its uses have lasted blockedAfter, and for troubledFor after it has lost a
-// kept connection. It would otherwise use up the connections of the other stores on its pool.
-const (
-	maxBlocked   = 2
-	blockedAfter = 500 * time.Millisecond
-	troubledFor  = txlimit.MaxHold
+	"github.com/capbus/gocap/internal/startctx"
 )
 
 // engineKeeper keeps connections for the engines' statements.
 type engineKeeper struct {
 	*keptconn.Keeper[*sql.Conn]
 
-	// A hook of a native pool may fail without the values of a context, so an acquisition gets those of the latest caller.
+	// The hooks of a native pool may need the values of a bus's start, so an acquisition gets those of the latest caller.
 	native bool
-	caller atomic.Pointer[context.Context]
+	caller atomic.Pointer[startctx.Values]
 }
 
 func newEngineKeeper(pool keptconn.Pool[*sql.Conn], native bool) *engineKeeper {
 	k := &engineKeeper{native: native}
 	if acquire := pool.Acquire; native {
-		pool.Acquire = func(ctx context.Context) (*sql.Conn, error) {
-			withValues, cancel := context.WithCancel(context.WithoutCancel(*k.caller.Load()))
-			defer cancel()
-			defer context.AfterFunc(ctx, cancel)()
-			return acquire(withValues) //nolint:contextcheck // it ends with ctx
-		}
+		pool.Acquire = func(ctx context.Context) (*sql.Conn, error) { return acquire(k.caller.Load().Apply(ctx)) }
 	}
 	k.Keeper = keptconn.New(pool)
 	return k
@@ -46,7 +33,7 @@ func newEngineKeeper(pool keptconn.Pool[*sql.Conn], native bool) *engineKeeper {
 type engineConn struct {
 	*keptconn.Conn[*sql.Conn]
 
-	store   *keptConns
+	trouble *trouble
 	unwatch func() // nil if no other store has used the pool
 }
 
@@ -62,11 +49,13 @@ func (k *keptConns) takeForEngine(ctx context.Context) (*engineConn, error) {
 	}
 	shared := k.joined.Load() > 1
 	keeper := k.engines
-	if shared && k.isTroubled() {
+	if shared && k.trouble.exists() {
 		keeper = k.troubled
 	}
 	if keeper.native {
-		keeper.caller.Store(new(ctx))
+		values := k.startValues(ctx)
+		keeper.caller.Store(values)
+		ctx = values.Apply(ctx)
 	}
 	c, err := keeper.Take(ctx)
 	switch {
@@ -75,39 +64,28 @@ func (k *keptConns) takeForEngine(ctx context.Context) (*engineConn, error) {
 	case err != nil:
 		return nil, err
 	case c == nil: // the reset has failed
-		k.lost.Store(new(time.Now()))
+		k.trouble.lose()
 		return nil, nil
 	case !shared:
-		return &engineConn{Conn: c, store: k}, nil
+		return &engineConn{Conn: c, trouble: &k.trouble}, nil
 	}
-	return &engineConn{Conn: c, store: k, unwatch: k.watch(c)}, nil
+	return &engineConn{Conn: c, trouble: &k.trouble, unwatch: k.trouble.watch(c)}, nil
 }
 
-func (k *keptConns) isTroubled() bool {
-	lost := k.lost.Load()
-	return k.blocked.Load() >= maxBlocked || lost != nil && time.Since(*lost) < troubledFor
-}
-
-// watch counts the use of c against its store instead of its keeper, from blockedAfter until unwatch is called.
-func (k *keptConns) watch(c *keptconn.Conn[*sql.Conn]) (unwatch func()) {
-	setAside := make(chan func(), 1)
-	timer := time.AfterFunc(blockedAfter, func() {
-		k.blocked.Add(1)
-		setAside <- c.SetAside()
-	})
-	return func() {
-		if !timer.Stop() {
-			resume := <-setAside
-			resume()
-			k.blocked.Add(-1)
-		}
+// startValues returns the values of a bus's start. The context of a probe or of Stop does not derive from that,
+// so it gets those that the store has last seen.
+func (k *keptConns) startValues(ctx context.Context) *startctx.Values {
+	if values := startctx.Of(ctx); values != nil {
+		k.started.Store(values)
+		return values
 	}
+	return cmp.Or(k.started.Load(), startctx.New(ctx))
 }
 
 // Return ends the use. It must be called once.
 func (c *engineConn) Return(sound bool) {
 	if !sound {
-		c.store.lost.Store(new(time.Now()))
+		c.trouble.lose()
 	}
 	if c.unwatch != nil {
 		c.unwatch()

@@ -39,13 +39,17 @@ type poolConnector struct {
 	pool *pgxpool.Pool
 }
 
+func newConnector(pool *pgxpool.Pool, options ...stdlib.OptionOpenDB) poolConnector {
+	return poolConnector{stdlib.GetPoolConnector(pool, options...), pool}
+}
+
 func (c poolConnector) Connect(ctx context.Context) (sqldriver.Conn, error) {
 	return acquire(ctx, c.pool, c.Connector.Connect)
 }
 
 // openDB returns a database/sql handle that holds no connection between its calls.
-func openDB(pool *pgxpool.Pool, options ...stdlib.OptionOpenDB) *sql.DB {
-	db := sql.OpenDB(poolConnector{stdlib.GetPoolConnector(pool, options...), pool})
+func openDB(connector sqldriver.Connector) *sql.DB {
+	db := sql.OpenDB(connector)
 	db.SetMaxIdleConns(0)
 	return db
 }

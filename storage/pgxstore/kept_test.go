@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/startctx"
 	"github.com/capbus/gocap/internal/testwait"
 )
 
@@ -42,5 +44,30 @@ func TestDeadlineEndsAfterReleaseOnAKeptConnection(t *testing.T) {
 	if !errors.Is(err, driver.ErrBadConn) {
 		t.Errorf("the reset returns %v, want ErrBadConn", err)
 		must(t, kept.Close())
+	}
+}
+
+func TestHooksRunAgainOnlyWhenAKeptConnectionPassesToAnotherBus(t *testing.T) {
+	t.Parallel()
+	var prepared atomic.Int64
+	s := newSite(t, func(cfg *pgxpool.Config) {
+		cfg.PrepareConn = func(ctx context.Context, _ *pgx.Conn) (bool, error) {
+			if startctx.Of(ctx) != nil {
+				prepared.Add(1)
+			}
+			return true, nil
+		}
+	})
+	first := startctx.Mark(t.Context())
+	second := startctx.Mark(t.Context())
+	kept, err := nativetx.Of(s.DB()).SharedDB().Conn(first)
+	must(t, err)
+	defer func() { must(t, kept.Close()) }()
+	want := []int64{1, 1, 2, 2, 3}
+	for i, ctx := range []context.Context{first, first, second, second, first} {
+		must(t, kept.Raw(func(raw any) error { return raw.(*stdlib.Conn).ResetSession(ctx) }))
+		if got := prepared.Load(); got != want[i] {
+			t.Errorf("before statement %d, the hook has run %d times, want %d", i+1, got, want[i])
+		}
 	}
 }

@@ -106,7 +106,7 @@ func newDriver(pool *pgxpool.Pool) *driver {
 	traced := cfg.ConnConfig.Tracer != nil && cfg.ConnConfig.Tracer != pgx.QueryTracer(pgxtx.Tracer{})
 	d := &driver{
 		heartbeat: newHeartbeat(pool, cfg), pool: pool, cfg: cfg,
-		db: openDB(pool), results: sql.OpenDB(resultConnector{}),
+		db: openDB(newConnector(pool)), results: sql.OpenDB(resultConnector{}),
 		lateBegin: !traced && cfg.ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeSimpleProtocol,
 	}
 	d.shared, d.leaveShared = poolShares.Join(pool, d.newPoolShare)
