@@ -63,7 +63,7 @@ func TestTimedLimitsAcrossProcesses(t *testing.T) {
 	children[1].Signal(syscall.SIGCONT)
 	time.Sleep(2 * time.Second)
 	steady := time.Now()
-	const steadyFor = 5 * time.Second
+	const steadyFor = 15 * time.Second // starts come in bursts, and the ends of this span can miss most of one
 	time.Sleep(steadyFor + 2*partnerCall)
 
 	var calls []call
@@ -125,7 +125,7 @@ func restrictedBacklog(t *testing.T) string {
 	harness.ExecPostgres(t, dsn, "GRANT SELECT ON cap_migrations TO "+role+
 		"; GRANT SELECT, INSERT, UPDATE, DELETE ON cap_published, cap_received, cap_instances, cap_lock, cap_bus_metadata TO "+role)
 	for _, topic := range []string{"rate", "concurrency"} {
-		harness.PublishRange(t, harness.NewBus(t, store, nil), topic, 0, 600)
+		harness.PublishRange(t, harness.NewBus(t, store, nil), topic, 0, 900)
 	}
 	return harness.WithSetting(t, dsn, "role", role)
 }
