@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -145,7 +146,9 @@ func TestTimedSlowHandlerLeavesTheEnginesTheirConnection(t *testing.T) { //nolin
 		// The engines wait for seconds, so they keep the one connection that the requests then return.
 		leave := s.occupy(s.store.MaxTx())
 		time.AfterFunc(3*time.Second, s.occupy(1))
+		_, served := txlimit.Of(s.store).Hold.Queue(s.Context())
 		s.bus.Ready(s.Context())
+		served(true) // database/sql may have served a later place, whose short wait would end the hold before the probe
 		time.Sleep(time.Second)
 		write()
 		time.Sleep(time.Second)
