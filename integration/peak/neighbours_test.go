@@ -19,24 +19,15 @@ import (
 // besideNeighbour runs a test on each kind of pool, with a started service and a second store on the same pool.
 func besideNeighbour(t *testing.T, test func(s, neighbour *service)) {
 	t.Helper()
-	testenv.Full(t)
-	for name, newPool := range pools() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			onPool := newPool(t)
-			newStore := func(prefix string) *gormstore.Store {
-				store := onPool(prefix)
-				t.Cleanup(func() { harness.Must(t, store.Close()) })
-				return store
-			}
-			s := newService(t, newStore(""))
-			neighbour := &service{T: t, store: newStore("neighbour_")}
-			s.start(s.record, 4)
-			neighbour.start(func(context.Context, int64) error { return nil }, 1)
-			test(s, neighbour)
-			s.expectEffects()
-		})
-	}
+	onEachPool(t, func(t *testing.T, newStore func(string) *gormstore.Store) {
+		t.Helper()
+		s := newService(t, newStore(""))
+		neighbour := &service{T: t, store: newStore("neighbour_")}
+		s.start(s.record, 4)
+		neighbour.start(func(context.Context, int64) error { return nil }, 1)
+		test(s, neighbour)
+		s.expectEffects()
+	})
 }
 
 // pastClosedConns is inGorm for a pool on which statements time out. pgx closes their connections, and

@@ -44,37 +44,45 @@ func pools() map[string]func(*testing.T) func(prefix string) *gormstore.Store {
 	}
 }
 
-// If each store kept its own connections, the idle buses would leave none for requests or handlers. The first
-// store of the pool is invalid, and the second is closed before the peak.
-func TestBusKeepsUpBesideManyOthersOnItsPool(t *testing.T) {
-	t.Parallel()
+// onEachPool runs a test of the full tier on each kind of pool. The stores of newStore are closed after it.
+func onEachPool(t *testing.T, test func(t *testing.T, newStore func(prefix string) *gormstore.Store)) {
+	t.Helper()
 	testenv.Full(t)
 	for name, newPool := range pools() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onPool := newPool(t)
-			newStore := func(prefix string) *gormstore.Store {
+			test(t, func(prefix string) *gormstore.Store {
 				store := onPool(prefix)
 				t.Cleanup(func() { harness.Must(t, store.Close()) })
 				return store
-			}
-			if newStore("not valid").Validate() == nil {
-				t.Fatal("the prefix is accepted")
-			}
-			closed := newStore("closed")
-			s := newService(t, newStore(""))
-			for i := range conns {
-				idle := &service{T: t, store: newStore(fmt.Sprint("idle", i))}
-				idle.start(func(context.Context, int64) error { return nil }, 1)
-			}
-			harness.Must(t, closed.Close())
-			s.start(s.record, 4)
-			stop := s.crowd(60, hold, inGorm)
-			s.keepsUp("handled", s.handled.Load)
-			stop()
-			s.expectEffects()
+			})
 		})
 	}
+}
+
+// If each store kept its own connections, the idle buses would leave none for requests or handlers. The first
+// store of the pool is invalid, and the second is closed before the peak.
+func TestBusKeepsUpBesideManyOthersOnItsPool(t *testing.T) {
+	t.Parallel()
+	onEachPool(t, func(t *testing.T, newStore func(string) *gormstore.Store) {
+		t.Helper()
+		if newStore("not valid").Validate() == nil {
+			t.Fatal("the prefix is accepted")
+		}
+		closed := newStore("closed")
+		s := newService(t, newStore(""))
+		for i := range conns {
+			idle := &service{T: t, store: newStore(fmt.Sprint("idle", i))}
+			idle.start(func(context.Context, int64) error { return nil }, 1)
+		}
+		harness.Must(t, closed.Close())
+		s.start(s.record, 4)
+		stop := s.crowd(60, hold, inGorm)
+		s.keepsUp("handled", s.handled.Load)
+		stop()
+		s.expectEffects()
+	})
 }
 
 // The new store cannot see that its pool reuses connections, because none is idle.

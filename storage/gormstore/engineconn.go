@@ -1,7 +1,6 @@
 package gormstore
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"sync/atomic"
@@ -79,7 +78,10 @@ func (k *keptConns) startValues(ctx context.Context) *startctx.Values {
 		k.started.Store(values)
 		return values
 	}
-	return cmp.Or(k.started.Load(), startctx.New(ctx))
+	if values := k.started.Load(); values != nil {
+		return values
+	}
+	return startctx.New(ctx)
 }
 
 // Return ends the use. It must be called once.
