@@ -17,7 +17,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format8"
+	"github.com/capbus/gocap/integration/upgrade/service/format9"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -38,6 +38,7 @@ func releases() []release {
 		{"0.6.0", "0648b3bc0e98057aabc404c953f15f8d7b07ab46", 6},
 		{"0.7.0", "1dfdce15e7719d07c99692bd3133da6d1e62f8c6", 7},
 		{"0.8.0", "839fb5f3d33f98bb41eff29e288e1723532cd7ac", 8},
+		{"0.9.0", "a771c43b0b585590525affeabbd4a65a5ec0eb56", 9},
 	}
 }
 
@@ -53,7 +54,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		harness.Main(m, nil, rocketnode.Stop)
-	} else if err := service.Run(context.Background(), &observedFeatures{Features: format8.New()}); err != nil {
+	} else if err := service.Run(context.Background(), &observedFeatures{Features: format9.New()}); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -64,23 +65,12 @@ func (r release) mainSource() []byte {
 	const service = "github.com/capbus/gocap/integration/upgrade/service"
 	imports, features := "", "service.Format1{}"
 	switch r.format {
+	case 1:
 	case 2:
 		imports, features = `import "`+service+`/format2"`, "format2.Features{}"
-	case 3:
-		imports, features = `import "`+service+`/format3"`, "format3.New()"
-	case 4:
-		imports, features = `import "`+service+`/format4"`, "format4.New()"
-	case 5:
-		imports, features = `import "`+service+`/format5"`, "format5.New()"
-	case 6:
-		imports = `import "` + service + `/format6"`
-		features = "format6.New()"
-	case 7:
-		imports = `import "` + service + `/format7"`
-		features = "format7.New()"
-	case 8:
-		imports = `import "` + service + `/format8"`
-		features = "format8.New()"
+	default:
+		imports = fmt.Sprintf(`import "%s/format%d"`, service, r.format)
+		features = fmt.Sprintf("format%d.New()", r.format)
 	}
 	return fmt.Appendf(nil, `package main
 

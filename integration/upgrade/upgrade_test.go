@@ -85,6 +85,7 @@ func TestUpgrade(t *testing.T) {
 				}
 				bothWays(database+"/replaced rows", 8, deploy, testReplacedRows)
 				bothWays(database+"/keyed timers", 8, deploy, testKeyedTimers)
+				bothWays(database+"/stored subscription pause and activity", 9, deploy, testStoredSubscriptionPause)
 			}
 			// The SQL databases store the following as opaque values, so one stands for all.
 			for _, database := range []string{"postgres", "mongodb"} {
