@@ -58,6 +58,36 @@ type Instance struct {
 	Queues []QueueDepth `json:"queues,omitempty"`
 	// Publishes lists the topics that the instance has published, sorted and at most MaxPublishes.
 	Publishes []string `json:"publishes,omitempty"`
+
+	// Instances of 0.9.0 and earlier report none of the following fields.
+
+	// States has an entry for each subscription.
+	States []SubscriptionState `json:"states,omitempty"`
+	// MaxTransactions is how many handlers of all subscriptions the pool's connections allow to be in their
+	// inbox transactions at once, or 0 if no limit is known.
+	MaxTransactions int `json:"max_transactions,omitempty"`
+	// BrokerDown is when the instance stopped sending because of BrokerError, or zero while it sends.
+	BrokerDown  time.Time `json:"broker_down,omitzero"`
+	BrokerError string    `json:"broker_error,omitempty"`
+	// Unroutable lists up to 100 topics whose last send found no subscriber, sorted.
+	Unroutable []string `json:"unroutable,omitempty"`
+}
+
+// SubscriptionState is the part of a subscription that changes while an instance runs.
+type SubscriptionState struct {
+	SubscriptionID
+
+	// Workers is Subscription.Concurrency, or the number of a WorkersChange that the instance has applied.
+	Workers int `json:"workers"`
+	// AdvisedWorkers is the number that a current backlog warning suggests for SetWorkers, or 0.
+	AdvisedWorkers int `json:"advised_workers,omitempty"`
+	// MaxBatches is how many workers can have a full batch at once, or 0 if the subscription has no batches.
+	MaxBatches int `json:"max_batches,omitempty"`
+	// ChangedAt is when the instance last paused or resumed the subscription, or changed its workers.
+	ChangedAt time.Time `json:"changed_at,omitzero"`
+	// BreakerOpen is when its circuit breaker opened, or zero. BreakerError is then the error of the last attempt.
+	BreakerOpen  time.Time `json:"breaker_open,omitzero"`
+	BreakerError string    `json:"breaker_error,omitempty"`
 }
 
 // The limits of an instance's report.
@@ -93,9 +123,9 @@ type QueueDepth struct {
 // Subscription is a handler of an instance. Handlers that share an order have the same Name.
 type Subscription struct {
 	Group       string `json:"group"`
-	Name        string `json:"name"`  // Message.Subscriber
-	Topic       string `json:"topic"` // may be a pattern
-	Concurrency int    `json:"concurrency"`
+	Name        string `json:"name"`        // Message.Subscriber
+	Topic       string `json:"topic"`       // may be a pattern
+	Concurrency int    `json:"concurrency"` // the workers that the program gives it
 	Ordered     bool   `json:"ordered,omitempty"`
 	BrokerRetry bool   `json:"broker_retry,omitempty"`
 	// SagaDefinition is the sagastate.Saga.Definition of a coordinator. Instances of 0.2.0 do
@@ -106,6 +136,27 @@ type Subscription struct {
 	// Relays means that the subscription passes its messages on: to every instance for subscribe.Broadcast
 	// and subscribe.Replies, or to shards.
 	Relays bool `json:"relays,omitempty"`
+}
+
+// Subscription returns the first handler of one of the instance's subscriptions.
+func (in Instance) Subscription(id SubscriptionID) (_ Subscription, ok bool) {
+	if i := slices.IndexFunc(in.Subscriptions, func(s Subscription) bool { return s.ID() == id }); i >= 0 {
+		return in.Subscriptions[i], true
+	}
+	return Subscription{}, false
+}
+
+// State returns the entry of States for a subscription.
+func (in Instance) State(id SubscriptionID) (_ SubscriptionState, ok bool) {
+	if i := slices.IndexFunc(in.States, func(s SubscriptionState) bool { return s.SubscriptionID == id }); i >= 0 {
+		return in.States[i], true
+	}
+	return SubscriptionState{}, false
+}
+
+// HasPaused reports whether the instance has paused a subscription or its group.
+func (in Instance) HasPaused(id SubscriptionID) bool {
+	return slices.Contains(in.Paused, id.Group) || slices.Contains(in.PausedSubscriptions, id)
 }
 
 // Serves reports whether the instance has a subscription in a group.

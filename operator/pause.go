@@ -39,7 +39,7 @@ func (o *Operator) Pause(ctx context.Context, group string, opts PauseOptions) (
 		return Result{}, err
 	}
 	p := o.newPause(group, opts)
-	return o.changeGroup(ctx, ActionPause, p.withReason(fmt.Sprintf("group=%q", group)), func() error { return o.pauses.Put(ctx, group, p, 0) })
+	return o.changeGroup(ctx, ActionPause, withReason(fmt.Sprintf("group=%q", group), p.Reason), func() error { return o.pauses.Put(ctx, group, p, 0) })
 }
 
 func (o *Operator) newPause(group string, opts PauseOptions) Pause {
@@ -47,11 +47,11 @@ func (o *Operator) newPause(group string, opts PauseOptions) Pause {
 }
 
 // withReason completes the target of an audit entry.
-func (p Pause) withReason(target string) string {
-	if p.Reason == "" {
+func withReason(target, reason string) string {
+	if reason == "" {
 		return target
 	}
-	return fmt.Sprintf("%s reason=%q", target, p.Reason)
+	return fmt.Sprintf("%s reason=%q", target, reason)
 }
 
 // Resume ends a Pause, but not a Bus.Pause. Result.Done is 0 if the group was not paused.

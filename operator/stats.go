@@ -18,11 +18,13 @@ import (
 // Stats summarizes the messages that have not succeeded, over all versions.
 type Stats struct {
 	Outbox Backlog `json:"outbox"`
-	// Groups are those with such messages, a running instance or a pause, sorted by name.
+	// Groups are those with such messages, a running instance, a pause or changed workers, sorted by name.
 	Groups    []GroupStats `json:"groups"`
 	Instances []Instance   `json:"instances"`
 	// SubscriptionPauses are the paused subscriptions. They count for neither Age nor Overdue of their groups.
 	SubscriptionPauses []SubscriptionPause `json:"subscription_pauses,omitempty"`
+	// WorkersChanges are the subscriptions whose workers an operator has set.
+	WorkersChanges []WorkersChange `json:"workers_changes,omitempty"`
 }
 
 // Backlog counts the messages of the outbox or of a group by state.
@@ -81,6 +83,9 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 	if err == nil {
 		s.SubscriptionPauses, err = o.SubscriptionPauses(ctx)
 	}
+	if err == nil {
+		s.WorkersChanges, err = o.WorkersChanges(ctx)
+	}
 	if err != nil && !errors.Is(err, ErrNoMetadata) {
 		return Stats{}, err
 	}
@@ -90,6 +95,9 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 	}
 	for _, p := range s.SubscriptionPauses {
 		inbox.get(p.Group)
+	}
+	for _, c := range s.WorkersChanges {
+		inbox.get(c.Group)
 	}
 	for _, in := range s.Instances {
 		served := map[string]bool{}

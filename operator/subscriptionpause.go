@@ -24,8 +24,8 @@ var (
 	ErrUnknownSubscription = errors.New("no running instance has this subscription")
 	// ErrNotPausable means that only the subscription's whole group can be paused.
 	ErrNotPausable = errors.New("a subscription with BrokerRetry, Broadcast or Replies, a saga's coordinator and a forwarder to shards cannot be paused alone; pause the group")
-	// ErrOlderInstance means that an instance would ignore the pause.
-	ErrOlderInstance = errors.New("an instance runs an older release or cannot use the metadata table, so it would ignore the pause and handle the whole backlog; upgrade or stop it first")
+	// ErrOlderInstance means that an instance would ignore the pause, or the change of workers.
+	ErrOlderInstance = errors.New("an instance runs an older release or cannot use the metadata table, so it would ignore the change and handle the whole backlog; upgrade or stop it first")
 )
 
 // SubscriptionID names a subscription. Handlers that share an order are one subscription.
@@ -36,6 +36,14 @@ type SubscriptionID struct {
 
 func (id SubscriptionID) compare(other SubscriptionID) int {
 	return cmp.Or(cmp.Compare(id.Group, other.Group), cmp.Compare(id.Subscriber, other.Subscriber))
+}
+
+func (id SubscriptionID) validate() error {
+	f := Filter{Box: Received, Group: id.Group, Subscriber: id.Subscriber}
+	if id.Group == "" || id.Subscriber == "" || f.Validate() != nil {
+		return fmt.Errorf("operator: subscription %.60q of group %.60q: %w: both names must be text that is not empty", id.Subscriber, id.Group, ErrInvalid)
+	}
+	return nil
 }
 
 // target is the text for the audit log.
@@ -56,7 +64,8 @@ func (s Subscription) Pausable() bool { return !s.BrokerRetry && !s.Relays && s.
 
 // Has reports whether the instance has a subscription.
 func (in Instance) Has(id SubscriptionID) bool {
-	return slices.ContainsFunc(in.Subscriptions, func(s Subscription) bool { return s.ID() == id })
+	_, ok := in.Subscription(id)
+	return ok
 }
 
 // HasOlderInstance reports whether one of the instances may handle a subscription without Instance.BySubscription.
@@ -101,7 +110,7 @@ func (o *Operator) PauseSubscription(ctx context.Context, id SubscriptionID, opt
 		return Result{}, fmt.Errorf("operator: pause subscription %q of group %q: %w", id.Subscriber, id.Group, err)
 	}
 	p := SubscriptionPause{o.newPause(id.Group, opts), id.Subscriber}
-	return o.changeGroup(ctx, ActionPauseSubscription, p.withReason(id.target()), func() error { return o.subscriptionPauses().Put(ctx, id.entryName(), p, 0) })
+	return o.changeGroup(ctx, ActionPauseSubscription, withReason(id.target(), p.Reason), func() error { return o.subscriptionPauses().Put(ctx, id.entryName(), p, 0) })
 }
 
 // ResumeSubscription ends a PauseSubscription, but not a pause of the group. Result.Done is 0 if the subscription was not paused.
@@ -128,9 +137,8 @@ func (o *Operator) subscriptionPauses() metadata.Table[SubscriptionPause] {
 }
 
 func (o *Operator) isSubscriptionPaused(ctx context.Context, id SubscriptionID) (bool, error) {
-	f := Filter{Box: Received, Group: id.Group, Subscriber: id.Subscriber}
-	if id.Group == "" || id.Subscriber == "" || f.Validate() != nil {
-		return false, fmt.Errorf("operator: subscription %.60q of group %.60q: %w: both names must be text that is not empty", id.Subscriber, id.Group, ErrInvalid)
+	if err := id.validate(); err != nil {
+		return false, err
 	}
 	pauses, err := o.SubscriptionPauses(ctx)
 	return slices.ContainsFunc(pauses, func(p SubscriptionPause) bool { return p.ID() == id }), err
@@ -140,6 +148,16 @@ func (o *Operator) checkPausable(ctx context.Context, id SubscriptionID, force b
 	if _, ok := storage.As[storage.SubscriptionInspector](o.storage); !ok {
 		return fmt.Errorf("%w for telling a paused backlog from a stalled one (storage.SubscriptionInspector)", ErrUnsupported)
 	}
+	return o.checkSubscription(ctx, id, force, func(s Subscription) error {
+		if !s.Pausable() {
+			return ErrNotPausable
+		}
+		return nil
+	})
+}
+
+// checkSubscription returns why a subscription must not be changed. Each instance's declaration has to pass check.
+func (o *Operator) checkSubscription(ctx context.Context, id SubscriptionID, force bool, check func(Subscription) error) error {
 	instances, err := o.Instances(ctx)
 	if err != nil {
 		return err
@@ -147,8 +165,8 @@ func (o *Operator) checkPausable(ctx context.Context, id SubscriptionID, force b
 	var names []string
 	for _, in := range instances {
 		for _, s := range in.Subscriptions {
-			if s.ID() == id && !s.Pausable() {
-				return ErrNotPausable
+			if err := check(s); err != nil && s.ID() == id {
+				return err
 			}
 			if s.Group == id.Group && !slices.Contains(names, s.Name) {
 				names = append(names, s.Name)

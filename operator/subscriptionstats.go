@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/storage"
 )
 
 // SubscriptionStats is the backlog and the recent activity of a subscription, over all instances and versions.
@@ -20,6 +21,15 @@ type SubscriptionStats struct {
 	Backlog Amount `json:"backlog"`
 	Failed  Amount `json:"failed"`
 	Pause   *Pause `json:"pause,omitempty"`
+	// NotDue counts the retries in Backlog whose time had not come at the census. The first is due at NextRetry.
+	NotDue    int       `json:"not_due,omitempty"`
+	NextRetry time.Time `json:"next_retry,omitzero"`
+	// Overdue is how long the next message has been due. A message stays due while its handler runs.
+	Overdue time.Duration `json:"overdue,omitempty"`
+	// LongestCall had run for LongestCallTime when its instance last reported. It is nil if no instance lists a call.
+	LongestCall     *Running      `json:"longest_call,omitempty"`
+	LongestCallTime time.Duration `json:"longest_call_time,omitempty"`
+	Workers         Workers       `json:"workers"`
 	// Recent covers the last full minute, or up to five if there were few calls.
 	Recent Activity `json:"recent"`
 	// Hour is the sum of Minutes, which are the last 60 full ones, the oldest first.
@@ -27,9 +37,9 @@ type SubscriptionStats struct {
 	Minutes []Activity `json:"-"`
 	// Partial means that an instance does not record its activity.
 	Partial bool `json:"partial,omitempty"`
-	// Growing means that more messages have recently arrived than finished. DrainTime is how long the backlog
-	// takes at the recent rates. Neither is set with Partial, during a pause, or for a backlog of a few seconds.
-	// DrainTime also needs an exact Backlog, and none in the broker.
+	// Growing means that more messages have recently arrived than finished. DrainTime is how long the due messages
+	// take at the recent rates. Neither is set with Partial, for a backlog of a few seconds, or until all of Recent
+	// is after the last pause and the last change of workers. DrainTime also needs an exact Backlog, and none in the broker.
 	Growing   bool          `json:"growing,omitempty"`
 	DrainTime time.Duration `json:"drain_time,omitempty"`
 }
@@ -76,11 +86,16 @@ func (o *Operator) SubscriptionStats(ctx context.Context, stats Stats) (list []S
 	}
 	end := time.Now().UTC().Add(-2 * metadata.SyncInterval).Truncate(metadata.RatesStep) // all instances have stored the steps until then
 	all := o.countSubscriptions(stats)
+	if err := o.addOverdue(ctx, all); err != nil {
+		return nil, fmt.Errorf("operator: subscriptions: %w", err)
+	}
 	for _, id := range slices.SortedFunc(maps.Keys(all), SubscriptionID.compare) {
 		s := all[id]
 		s.Partial = err != nil || HasOlderInstance(stats.Instances, id)
+		s.Workers = stats.Workers(id)
+		s.addLongestCall(stats.Instances)
 		s.addActivity(rates, end)
-		if i := slices.IndexFunc(stats.Groups, func(g GroupStats) bool { return g.Name == id.Group }); i >= 0 {
+		if i := slices.IndexFunc(stats.Groups, func(g GroupStats) bool { return g.Name == id.Group }); i >= 0 && s.isSteady(stats.Instances) {
 			s.forecast(stats.Groups[i])
 		}
 		list = append(list, *s)
@@ -88,7 +103,7 @@ func (o *Operator) SubscriptionStats(ctx context.Context, stats Stats) (list []S
 	return list, nil
 }
 
-// countSubscriptions returns the subscriptions that have an instance, a pause or counted messages.
+// countSubscriptions returns the subscriptions that have an instance, a pause, changed workers or counted messages.
 func (o *Operator) countSubscriptions(stats Stats) map[SubscriptionID]*SubscriptionStats {
 	var counts Counts
 	if o.census != nil && o.census.bySubscription {
@@ -115,14 +130,72 @@ func (o *Operator) countSubscriptions(stats Stats) map[SubscriptionID]*Subscript
 	for _, p := range stats.SubscriptionPauses {
 		get(p.ID()).Pause = &p.Pause
 	}
+	for _, c := range stats.WorkersChanges {
+		get(c.SubscriptionID)
+	}
 	for _, line := range counts.Lines {
-		if s := get(SubscriptionID{line.Group, line.Subscriber}); line.State == Failed {
-			s.Failed.Count += line.Rows
-		} else {
-			s.Backlog.Count += line.Rows
-		}
+		get(SubscriptionID{line.Group, line.Subscriber}).addLine(line, o.census.At)
 	}
 	return all
+}
+
+func (s *SubscriptionStats) addLine(line storage.LineCount, countedAt time.Time) {
+	if line.State == Failed {
+		s.Failed.Count += line.Rows
+		return
+	}
+	s.Backlog.Count += line.Rows
+	if line.NotDue > 0 {
+		s.NotDue = line.NotDue
+		s.NextRetry = countedAt.Add(line.NextDueIn).UTC()
+	}
+}
+
+func (o *Operator) addOverdue(ctx context.Context, all map[SubscriptionID]*SubscriptionStats) error {
+	inspector, hasVersions := storage.As[storage.Inspector](o.storage)
+	subscriptions, hasSubscriptions := storage.As[storage.SubscriptionInspector](o.storage)
+	if !hasVersions || !hasSubscriptions {
+		return nil
+	}
+	versions, err := inspector.Versions(ctx, Received, 1)
+	if err != nil {
+		return err
+	}
+	for _, v := range versions {
+		waiting, err := subscriptions.WaitingBySubscription(ctx, v.Version)
+		if err != nil {
+			return err
+		}
+		for _, w := range waiting {
+			if s := all[SubscriptionID{w.Group, w.Subscriber}]; s != nil {
+				s.Overdue = max(s.Overdue, w.Overdue)
+			}
+		}
+	}
+	return nil
+}
+
+// addLongestCall measures up to each instance's report, so that only its own clock counts.
+func (s *SubscriptionStats) addLongestCall(instances []Instance) {
+	for _, in := range instances {
+		for _, r := range in.Running {
+			if ran := in.ReportedAt.Sub(r.Since); r.Group == s.Group && r.Subscriber == s.Subscriber && ran > s.LongestCallTime {
+				s.LongestCall = &r
+				s.LongestCallTime = ran
+			}
+		}
+	}
+}
+
+// isSteady reports whether the subscription has run without a pause or a change of workers since Recent began.
+func (s *SubscriptionStats) isSteady(instances []Instance) bool {
+	if c := s.Workers.Change; c != nil && c.Since.After(s.Recent.Start) {
+		return false
+	}
+	return !slices.ContainsFunc(instances, func(in Instance) bool {
+		state, _ := in.State(s.SubscriptionID)
+		return in.HasPaused(s.SubscriptionID) || state.ChangedAt.After(s.Recent.Start)
+	})
 }
 
 func (s *SubscriptionStats) addActivity(rates metadata.Rates, end time.Time) {
@@ -152,11 +225,13 @@ func activityOf(w metadata.Work, start time.Time, length time.Duration) Activity
 
 func (s *SubscriptionStats) forecast(g GroupStats) {
 	finished := s.Recent.Succeeded + s.Recent.Failed
+	due := s.Backlog.Count - s.NotDue
 	timeAtRate := func(messages int64) time.Duration {
-		return s.Recent.Length * time.Duration(s.Backlog.Count) / time.Duration(messages)
+		return s.Recent.Length * time.Duration(due) / time.Duration(messages)
 	}
-	keepsUp := s.Backlog.Count == 0 || finished > 0 && timeAtRate(finished) < ordinaryBacklog
-	if keepsUp || s.Partial || s.Pause != nil || g.Pause != nil {
+	awaitsRetries := s.NotDue > 0 && s.Overdue == 0 // the due messages are behind retries of their keys
+	keepsUp := due == 0 || finished > 0 && timeAtRate(finished) < ordinaryBacklog
+	if keepsUp || awaitsRetries || s.Partial || s.Pause != nil || g.Pause != nil {
 		return
 	}
 	s.Growing = s.Recent.Arrived > finished

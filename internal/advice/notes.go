@@ -98,6 +98,13 @@ func (n *Notes) Add(w Warning) bool {
 	return true
 }
 
+// Remove ends a warning before it expires.
+func (n *Notes) Remove(msg, subject string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.entries[msg], subject)
+}
+
 // All returns the texts of the active warnings. Those that expire come first, because they describe the present.
 func (n *Notes) All() (texts []string) {
 	n.mu.Lock()

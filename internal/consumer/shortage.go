@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/cputime"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -23,6 +24,8 @@ const (
 	maxSuggested      = 1000
 	// longKeyWait is how long a key must wait for its poll to count as waiting for a worker.
 	longKeyWait = time.Second
+
+	backlogWarning = "a subscription has a backlog while this process uses little CPU"
 )
 
 // shortage holds the counters from the start of a window. Only ReviewCapacity uses it.
@@ -30,6 +33,7 @@ type shortage struct {
 	since              time.Time
 	cpu, worked        time.Duration
 	received, finished int64
+	workers            int
 
 	reviews   int // since then
 	waiting   int // those that found rows which could run on another worker
@@ -58,14 +62,16 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 	from := rt.shortage
 	elapsed, finished := time.Since(from.since), rt.finished.Load()-from.finished
 	mean, _ := rt.duration.get()
-	if elapsed < max(shortageWindow, windowAttempts*mean) {
+	sameWorkers := from.workers == rt.workers() // not at the first review, or after an operator's change
+	if sameWorkers && elapsed < max(shortageWindow, windowAttempts*mean) {
 		return
 	}
 	now := shortage{
 		since: time.Now(), cpu: cputime.Used(), worked: time.Duration(rt.pool.worked.Load()),
-		received: rt.received.Load(), finished: from.finished + finished,
+		received: rt.received.Load(), finished: from.finished + finished, workers: rt.workers(),
 	}
-	if rt.shortage = now; from.since.IsZero() || finished == 0 || lacksConnections || rt.Limited() || rt.breaker.IsOpen() || rt.Paused() {
+	rt.shortage = now
+	if !sameWorkers || finished == 0 || lacksConnections || rt.isRestrained() {
 		return
 	}
 	usage := float64(now.worked-from.worked) / float64(elapsed*time.Duration(rt.workers()))
@@ -83,14 +89,26 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 	}
 	needed := min(int(math.Ceil(workers)), maxSuggested)
 	if lasting := int64(backlog) > finished/3; lasting && needed > rt.workers() {
-		condition := "what it waits for can take the load"
-		if rt.Ordered {
-			condition += " and the messages have that many keys"
-		}
-		rt.group.c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(
-			"the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, if %s",
-			rt.Name, rt.Group, mean.Round(time.Millisecond), rt.workers(), needed, condition))
+		rt.adviseWorkers(ctx, needed, mean)
 	}
+}
+
+// isRestrained reports whether the subscription is slowed down on purpose.
+func (rt *route) isRestrained() bool {
+	return rt.Limited() || rt.breaker.IsOpen() || rt.Paused() || rt.workers() < rt.declaredWorkers()
+}
+
+func (rt *route) adviseWorkers(ctx context.Context, needed int, mean time.Duration) {
+	detail := fmt.Sprintf("the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, "+
+		"if what it waits for can take the load", rt.Name, rt.Group, mean.Round(time.Millisecond), rt.workers(), needed)
+	if rt.Ordered {
+		detail += " and the messages have that many keys"
+	}
+	if settable := min(needed, metadata.MaxWorkers); rt.scale.allowed.Load() && settable > rt.workers() {
+		rt.scale.advice.Store(&workersAdvice{workers: settable, at: time.Now()})
+		detail += fmt.Sprintf("; `gocap workers %q %d --subscriber %q` or the dashboard adds workers without a deploy", rt.Group, settable, rt.Name)
+	}
+	rt.group.c.warn(ctx, backlogWarning, rt.LogKey(), detail)
 }
 
 // countBacklog returns the rows that wait in memory, plus those in the table and the broker as far as they are known.

@@ -115,7 +115,7 @@ func (c *Consumer) reviewConnections(ctx context.Context) bool {
 	for _, g := range c.groups {
 		for _, p := range g.pools {
 			if slices.ContainsFunc(p.routes, func(rt *route) bool { return rt.BeginsTx }) {
-				workers += p.size
+				workers += p.currentSize()
 			}
 		}
 	}

@@ -38,7 +38,7 @@ var environmental = regexp.MustCompile(strings.Join([]string{
 	`no bus serves the subscriptions of cap.Subscribe yet`,
 	`wait for database connections`,
 	`wait for the long handlers`,
-	`has a backlog while the CPUs are idle`,
+	`has a backlog while this process uses little CPU`,
 	`most attempts of a subscription fail`, // the failures themselves are logged too
 	`has outlived its timeout`,
 	`has run for longer than StallTimeout`,

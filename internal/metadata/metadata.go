@@ -19,10 +19,15 @@ const (
 	Audit     = "audit"
 	Attempts  = "attempts"
 	Stops     = "stop"
+	Workers   = "workers"
 
 	// SubscriptionPauses has a kind of its own, because older releases would pause the whole group of an entry in Pauses.
 	SubscriptionPauses = "subscription-pause"
 )
+
+// MaxWorkers is the most workers that an entry of Workers gives a subscription. A group's window of at
+// least 512 rows is fixed at the start, and could not keep more of them busy.
+const MaxWorkers = 256
 
 // AuditRetention is how long an entry of the audit log is kept by default.
 const AuditRetention = 365 * 24 * time.Hour

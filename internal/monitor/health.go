@@ -189,6 +189,7 @@ func (e *Engines) health(h *gocap.Health) {
 			longest = gocap.RunHealth{Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, MessageID: r.MessageID, Since: r.Since}
 		}
 	}
+	notePausedBreakers(h)
 	if !longest.Since.IsZero() {
 		longest.Since = wall(longest.Since)
 		h.LongestRun = &longest
@@ -218,9 +219,8 @@ func progressReasons(h *gocap.Health) (reasons []string) {
 		reasons = append(reasons, fmt.Sprintf("the broker has been unavailable since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError))
 	}
 	for _, b := range h.Breakers {
-		if !b.Open.IsZero() {
-			reasons = append(reasons, fmt.Sprintf("the circuit breaker of subscription %s of group %s has been open since %s: %s",
-				b.Subscriber, b.Group, b.Open.Format(time.RFC3339), b.LastError))
+		if !b.Open.IsZero() && !isPaused(h, b) {
+			reasons = append(reasons, describeBreaker(b))
 		}
 	}
 	for _, s := range h.Stalls {

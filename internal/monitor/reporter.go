@@ -61,6 +61,7 @@ type Reporter struct {
 
 	pausable           []operator.SubscriptionID
 	subscriptionPauses atomic.Pointer[[]operator.SubscriptionPause]
+	workersNotes       atomic.Pointer[[]string]
 
 	// These belong to resumeBlockages.
 	resumeAfter    time.Time
@@ -90,7 +91,7 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 	self := operator.Instance{
 		ID: storage.ID(ids.New()).String(), Host: host, Program: filepath.Base(program), PID: os.Getpid(), StartedAt: time.Now().UTC(),
 		Version: o.Version, AlsoVersions: o.AlsoVersions, Transport: o.Transport.Traits().Name, TenantHeader: o.TenantHeader,
-		DefaultGroup: o.DefaultGroupName, TopicPrefix: o.TopicNamePrefix, BySubscription: true,
+		DefaultGroup: o.DefaultGroupName, TopicPrefix: o.TopicNamePrefix, BySubscription: true, MaxTransactions: consumer.MaxTransactions(e.Consumer),
 	}
 	for _, s := range o.Schedules {
 		self.Schedules = append(self.Schedules, consumer.WithPrefix(o.TopicNamePrefix, s.Name))
@@ -98,10 +99,8 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 	topology := metadata.NewTopology(o.Storage)
 	var pausable []operator.SubscriptionID
 	for _, rt := range e.Consumer.Routes() {
-		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Concurrency: rt.Concurrency, Ordered: rt.Ordered, Sequential: rt.Sequential, BrokerRetry: rt.Retry != nil}
-		if s.Concurrency == 0 {
-			s.Concurrency = o.Concurrency
-		}
+		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Ordered: rt.Ordered, Sequential: rt.Sequential, BrokerRetry: rt.Retry != nil}
+		s.Concurrency = consumer.WorkersOf(e.Consumer, rt.Group, rt.Name).Declared
 		for _, x := range rt.Extensions {
 			if x, ok := x.(extension.Describer); ok {
 				s.SagaDefinition = x.SagaDefinition()
@@ -215,7 +214,7 @@ func (r *Reporter) try(ctx context.Context, after *time.Time, warning string, st
 	}
 }
 
-// applyPauses leaves the groups as they are if the pauses cannot be read.
+// applyPauses applies the pauses and the changes of workers. What cannot be read stays as it is.
 func (r *Reporter) applyPauses(ctx context.Context) error {
 	groups := r.e.Consumer.Groups()
 	if len(groups) == 0 {
@@ -226,6 +225,7 @@ func (r *Reporter) applyPauses(ctx context.Context) error {
 		return err
 	}
 	pauses = slices.DeleteFunc(pauses, func(p operator.Pause) bool { return !slices.Contains(groups, p.Group) })
+	workersErr := r.applyWorkers(ctx) // first, so that a resumed subscription begins with its new number
 	r.applied.Store(&pauses)
 	for _, group := range groups {
 		paused := slices.ContainsFunc(pauses, func(p operator.Pause) bool { return p.Group == group })
@@ -237,15 +237,18 @@ func (r *Reporter) applyPauses(ctx context.Context) error {
 			r.e.Resumed()
 		}
 	}
-	return r.applySubscriptionPauses(ctx)
+	return errors.Join(workersErr, r.applySubscriptionPauses(ctx))
 }
 
-// notes describes the pauses and parked messages for Health, so that none goes unnoticed.
+// notes describes the pauses, changed workers and parked messages for Health, so that none goes unnoticed.
 func (r *Reporter) notes() (notes []string) {
 	if pauses := r.applied.Load(); pauses != nil {
 		for _, p := range *pauses {
 			notes = append(notes, fmt.Sprintf("group %s was paused by %s at %s; `gocap resume` or the dashboard resumes it", p.Group, p.Actor, p.Since.Format(time.RFC3339)))
 		}
+	}
+	if changed := r.workersNotes.Load(); changed != nil {
+		notes = append(notes, *changed...)
 	}
 	depths, _ := r.queues.latest()
 	for _, d := range depths {
@@ -268,8 +271,9 @@ func (r *Reporter) describe(ctx context.Context) error {
 	}
 	self.Running, self.RunningCount, self.Queues, self.Publishes = r.seen.running, r.seen.runningCount, r.seen.queues, r.seen.publishes
 	self.PausedSubscriptions = r.pausedSubscriptions()
+	r.addStates(&self)
 	samePauses := slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.PausedSubscriptions, r.self.PausedSubscriptions)
-	if samePauses && slices.Equal(self.Problems, r.self.Problems) && r.seen.equal(r.stored) &&
+	if samePauses && sameStates(&self, &r.self) && slices.Equal(self.Problems, r.self.Problems) && r.seen.equal(r.stored) &&
 		slices.Equal(self.Blockages, r.self.Blockages) && slices.Equal(self.Notes, r.self.Notes) && time.Since(r.self.ReportedAt) < describeInterval {
 		return nil
 	}

@@ -1,0 +1,113 @@
+package consumer
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// scale is the state with which operators change the workers of a subscription. It is safe for concurrent use.
+type scale struct {
+	allowed atomic.Bool  // SetWorkers is called for the subscription
+	workers atomic.Int64 // as set by an operator, or 0
+	advice  atomic.Pointer[workersAdvice]
+}
+
+// workersAdvice is the number that the backlog warning has computed.
+type workersAdvice struct {
+	workers int
+	at      time.Time
+}
+
+// Workers describes the workers of a subscription.
+type Workers struct {
+	Declared, Current int
+	Advised           int // 0 without a backlog warning
+	MaxBatches        int // the full batches that fit into the group's window; 0 without batches
+}
+
+// WorkersOf describes one of Routes.
+func WorkersOf(c *Consumer, group, subscriber string) Workers {
+	rt := c.queues[queueKey{group, subscriber}]
+	w := Workers{Declared: rt.declaredWorkers(), Current: rt.workers()}
+	if a := rt.scale.advice.Load(); a != nil && time.Since(a.at) < warnFor {
+		w.Advised = a.workers
+	}
+	if rt.batchSize() > 1 {
+		w.MaxBatches = rt.group.window / rt.batchSize()
+	}
+	return w
+}
+
+// MaxTransactions returns how many inbox transactions the storage's pool allows at once, or 0 if there is no limit.
+func MaxTransactions(c *Consumer) int { return c.attempts.Slots.Pool().Size() }
+
+// SetWorkers replaces the number of workers of one of Routes, or with 0 restores the declared number. It reports
+// whether that is a change. It is called every few seconds for each subscription that operators may change.
+func SetWorkers(c *Consumer, group, subscriber string, workers int) (changed bool) {
+	rt := c.queues[queueKey{group, subscriber}]
+	rt.scale.allowed.Store(true)
+	changed = rt.scale.workers.Swap(int64(workers)) != int64(workers)
+	if changed {
+		rt.scale.advice.Store(nil)
+		c.cfg.Advice.Remove(backlogWarning, rt.LogKey())
+		signal(rt.group.holding) // fewer workers leave a surplus of rows
+	}
+	if changed || rt.pool.added.Load() > 0 {
+		signal(rt.pool.resize)
+	}
+	return changed
+}
+
+// workers is the most attempts that the subscription may run at once.
+func (rt *route) workers() int {
+	if set := rt.scale.workers.Load(); set > 0 {
+		return int(set)
+	}
+	return rt.declaredWorkers()
+}
+
+func (rt *route) declaredWorkers() int {
+	if rt.Concurrency > 0 {
+		return rt.Concurrency
+	}
+	return rt.group.pool.size
+}
+
+func (p *pool) currentSize() int { return p.size + int(p.added.Load()) }
+
+// workersToAdd returns how many workers the subscriptions need beyond their declared numbers. It includes the
+// handlers that still run after a change has ended, which would otherwise occupy the workers of other subscriptions.
+func (p *pool) workersToAdd() (n int) {
+	for _, rt := range p.routes {
+		needed := max(rt.workers(), p.queue.Load(rt).Running)
+		n += max(0, needed-rt.declaredWorkers())
+	}
+	return n
+}
+
+// runAddedWorkers starts and ends workers as SetWorkers requires, until next ends.
+func (p *pool) runAddedWorkers(next, work context.Context, workers *sync.WaitGroup) {
+	var stops []context.CancelFunc
+	for {
+		select {
+		case <-p.resize:
+		case <-next.Done():
+			return
+		}
+		added := p.workersToAdd()
+		p.added.Store(int64(added))
+		p.queue.Resize(p.currentSize())
+		for len(stops) < added {
+			wanted, stop := context.WithCancel(next)
+			stops = append(stops, stop)
+			startWorker(workers, func() bool { return p.workOnce(wanted, next, work) })
+		}
+		for _, stop := range stops[added:] {
+			stop()
+		}
+		stops = stops[:added]
+		p.routes[0].group.c.capacityFreed()
+	}
+}
