@@ -152,3 +152,52 @@ func TestTimedStopAtAPeak(t *testing.T) { //nolint:paralleltest // it measures r
 		}
 	}, "postgres", "pgx", "own mariadb")
 }
+
+func TestTimedSecondConnectionsAfterALock(t *testing.T) { //nolint:paralleltest // it measures real time
+	testenv.Timed(t)
+	// afterLock calls run with a function that needs a locked table twice on a second connection.
+	afterLock := func(s *service, dsn string, run func(writeTwice func(context.Context) error)) {
+		other := harness.OpenStore(t, "postgres", dsn, 4).DB()
+		harness.Must(t, other.Exec("CREATE TABLE notes (n integer)").Error)
+		lock := other.Begin()
+		harness.Must(t, lock.Exec("LOCK TABLE notes").Error)
+		unlocked := time.Now().Add(5 * time.Second)
+		time.AfterFunc(time.Until(unlocked), func() { lock.Rollback() })
+		run(func(ctx context.Context) error {
+			db := s.db.WithContext(cap.ContextWithTx(ctx, cap.NoTx))
+			return errors.Join(db.Exec("INSERT INTO notes VALUES (1)").Error, db.Exec("INSERT INTO notes VALUES (2)").Error)
+		})
+		late := time.Since(unlocked)
+		t.Logf("all have finished %s after the lock", late)
+		if late > 4*time.Second {
+			t.Error("want about a second")
+		}
+		s.expectEffects()
+	}
+
+	var dsn string
+	s := newService(t, open(t, "pgx", func(cfg *pgxpool.Config) {
+		cfg.MaxConns = 4
+		dsn = cfg.ConnString()
+	}))
+	afterLock(s, dsn, func(writeTwice func(context.Context) error) {
+		s.start(func(ctx context.Context, n int64) error { return errors.Join(s.record(ctx, n), writeTwice(ctx)) }, 4)
+		harness.Must(t, inGorm(s, t.Context(), func(ctx context.Context, tx cap.Tx) error {
+			s.published.Add(4)
+			return errors.Join(s.publish(ctx, tx), s.publish(ctx, tx), s.publish(ctx, tx), s.publish(ctx, tx))
+		}))
+		testwait.Eventually(t, "the handlers finish", func() bool { return s.handled.Load() == 4 })
+	})
+
+	dsn = harness.NewPostgres(t)
+	s = newService(t, harness.OpenStore(t, "postgres", dsn, 20))
+	s.start(s.record, 4)
+	afterLock(s, dsn, func(writeTwice func(context.Context) error) {
+		s.finish(30, func(ctx context.Context) error {
+			return s.order(ctx, inJoinTx, func(ctx context.Context) error {
+				time.Sleep(500 * time.Millisecond) // until all slots are taken
+				return writeTwice(ctx)
+			})
+		})
+	})
+}

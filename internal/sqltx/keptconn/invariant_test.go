@@ -191,6 +191,7 @@ func TestNoConnectionIsWithheldIndefinitely(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { runMix(t, seed) })
+			synctest.Test(t, func(t *testing.T) { runLock(t, seed) })
 		})
 	}
 }
@@ -234,5 +235,41 @@ func runMix(t *testing.T, seed uint64) {
 	}
 	if pause := s.pool.longestPause(); pause > txlimit.MaxHold+2*slowest {
 		t.Errorf("a pool of %d has served no waiter for %s", conns, pause)
+	}
+}
+
+// runLock fills the slots with transactions that each need a second connection twice, and blocks those statements
+// with a lock. The bus's long wait behind them starts a long hold, which must not stall them after the lock has ended.
+func runLock(t *testing.T, seed uint64) {
+	t.Helper()
+	random := rand.New(rand.NewPCG(seed, 1)) //nolint:gosec // a seeded test
+	conns := 4 + random.IntN(17)
+	s := newService(random, conns)
+	defer s.close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	var engines, working sync.WaitGroup
+	defer engines.Wait()
+	defer cancel()
+	engines.Go(func() {
+		for ctx.Err() == nil {
+			s.engine(ctx, sleeping(time.Millisecond))
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
+	unlocked := time.Now().Add(pick(random, 5*time.Second, 20*time.Second))
+	write := func() { time.Sleep(max(time.Until(unlocked), time.Millisecond)) }
+	inTx := pick(random, s.handler, s.joinTx)
+	for range conns - 1 {
+		working.Go(func() {
+			inTx(ctx, func() {
+				time.Sleep(10 * time.Millisecond)
+				s.plain(ctx, write)
+				s.plain(ctx, write)
+			})
+		})
+	}
+	working.Wait()
+	if late := time.Since(unlocked); late > 2*time.Second {
+		t.Errorf("on a pool of %d, the transactions have ended %s after the lock", conns, late)
 	}
 }
