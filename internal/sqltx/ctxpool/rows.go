@@ -156,6 +156,7 @@ type streamedRows struct {
 	scanner
 
 	real     *sql.Rows
+	names    []string     // nil until they are asked for, which database/sql does before the first row
 	types    []ColumnType // nil until they are asked for
 	advanced bool         // real is at the next result set already
 }
@@ -171,8 +172,10 @@ func (r *streamedRows) describe(column int) ColumnType {
 }
 
 func (r *streamedRows) Columns() []string {
-	names, _ := r.real.Columns() // Next reports its error
-	return names
+	if r.names == nil {
+		r.names, _ = r.real.Columns() // Next reports its error
+	}
+	return r.names
 }
 
 func (r *streamedRows) Close() error           { return final(r.real.Close()) }
@@ -185,6 +188,9 @@ func (r *streamedRows) Next(dest []driver.Value) error {
 	if r.real.Next() {
 		return final(r.scan(r.real, dest))
 	}
+	if r.types == nil { // real is about to describe the next result set
+		r.types = columnTypes(r.real)
+	}
 	r.advanced = r.real.NextResultSet()
 	return r.end()
 }
@@ -194,6 +200,7 @@ func (r *streamedRows) NextResultSet() error {
 		return r.end()
 	}
 	r.advanced = false
+	r.names = nil
 	r.types = nil
 	return nil
 }

@@ -20,6 +20,9 @@ type txState struct {
 	reading bool // rows are open, and may still bring an error
 	// guardDeferred means that the server lacks mysqltx.Guard, and that no statement can have begun another transaction.
 	guardDeferred bool
+	// guardRefused means that the deferred guard could not be set; see refusesSavepoints. That refusal lasts as
+	// long as the transaction, so it takes the guard's place.
+	guardRefused bool
 	// belowGuard has the numbers of the repositories' savepoints that were set while the guard was deferred.
 	belowGuard map[string]bool
 }
@@ -55,6 +58,10 @@ func (c *conn) intercept(ctx context.Context, query string) (handled bool, err e
 			c.state.guardDeferred = false
 			return true, c.probe(ctx)
 		}
+		if c.state.guardRefused {
+			_, err := c.send(ctx, mysqltx.Probe, nil)
+			return refusesSavepoints(err), nil // otherwise the server reports that the guard is missing
+		}
 	case mysqltx.Probe: // another goroutine's statement may still fail before CheckProbe
 		return true, nil
 	case mysqltx.CheckProbe:
@@ -69,7 +76,11 @@ func (c *conn) probe(ctx context.Context) error {
 		return nil
 	}
 	for _, query := range []string{mysqltx.Probe, mysqltx.CheckProbe} {
-		if _, err := c.send(ctx, query, nil); err != nil {
+		_, err := c.send(ctx, query, nil)
+		if refusesSavepoints(err) {
+			break
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -99,8 +110,18 @@ func (c *conn) beforeStatement(ctx context.Context, query string) error {
 		return nil
 	}
 	_, err := c.send(ctx, mysqltx.Guard, nil)
-	c.state.guardDeferred = err != nil
-	return err
+	c.state.guardRefused = refusesSavepoints(err)
+	if err != nil && !c.state.guardRefused {
+		return err
+	}
+	c.state.guardDeferred = false
+	return nil
+}
+
+// refusesSavepoints recognizes the reply in an open transaction that has used an engine without savepoints, such as Aria.
+func refusesSavepoints(err error) bool {
+	const notSupportedByEngine = 1178
+	return errors.Is(err, &mysql.MySQLError{Number: notSupportedByEngine})
 }
 
 // noteSavepoint is called after a statement has succeeded. Ending a savepoint removes a guard that was set after it.
