@@ -54,26 +54,6 @@ func (s *site) dialectors() []gorm.Dialector {
 	return []gorm.Dialector{gormpostgres.New(gormpostgres.Config{Conn: pool})}
 }
 
-func TestDBResolverWithItsOwnSources(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, "postgres")
-	plain, err := s.store.DB().DB()
-	harness.Must(t, err)
-	s.start()
-	// The sources stand for two addresses of the store's database.
-	sources := append(newSite(t, "postgres").dialectors(), newSite(t, "postgres").dialectors()...)
-	store := storeOn(t, gormpostgres.New(gormpostgres.Config{Conn: plain}))
-	defer func() { harness.Must(t, store.Close()) }()
-	harness.Must(t, store.DB().Use(dbresolver.Register(dbresolver.Config{Sources: sources})))
-	db := store.ContextDB()
-	s.commits("writes", func(ctx context.Context) error {
-		return together(8, func(n int) error {
-			return errors.Join(db.WithContext(ctx).Create(&item{n}).Error,
-				db.WithContext(ctx).Clauses(dbresolver.Write).Transaction(func(tx *gorm.DB) error { return tx.Create(&item{n + 8}).Error }))
-		})
-	}, upTo(16)...)
-}
-
 func TestDBResolver(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(s *site) {

@@ -29,7 +29,7 @@ func KeepOnHandle(db *gorm.DB) error {
 	registering.Lock()
 	defer registering.Unlock()
 	c := db.Callback()
-	k := keeper{db}
+	k := keeper{root: db, sources: &sourceCheck{}}
 	if err := k.wrapResolver(); err != nil || c.Raw().Get(name) != nil {
 		return err
 	}
@@ -51,7 +51,10 @@ func KeepOnHandle(db *gorm.DB) error {
 }
 
 // keeper has the callbacks of KeepOnHandle.
-type keeper struct{ root *gorm.DB }
+type keeper struct {
+	root    *gorm.DB
+	sources *sourceCheck
+}
 
 // isPlain reports whether pool is the store's own, which may be a wrapper.
 func (k keeper) isPlain(pool gorm.ConnPool) bool {
@@ -72,8 +75,8 @@ func (k keeper) keepOnHandle(db *gorm.DB) {
 	}
 	switch pool := statement.ConnPool.(type) {
 	case *sql.DB:
-		if pool != handle && !k.hasDefaultSource(db, handle) {
-			_ = db.AddError(txsession.ErrForeign)
+		if pool != handle {
+			_ = db.AddError(k.checkSource(db, handle))
 		}
 		statement.ConnPool = handle
 	case *sql.Tx:
@@ -108,6 +111,8 @@ func unprepared(pool gorm.ConnPool) gorm.ConnPool {
 		return unprepared(p.ConnPool)
 	case *gorm.PreparedStmtTX:
 		return unprepared(p.Tx)
+	case undecidedPool:
+		return p.DB
 	}
 	return pool
 }
