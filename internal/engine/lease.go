@@ -78,6 +78,7 @@ type Renewer struct {
 	attempts     *metadata.AttemptLog // may be nil
 	patient      bool                 // set by Patient
 	pendingQuery pendingQuery         // set by Ask and OnKeys
+	recovered    atomic.Int64         // see countRecovered
 
 	// Used only by Run.
 	trips int       // watchdog trips handled so far
@@ -178,6 +179,7 @@ func (r *Renewer) Wait(ctx context.Context) (*Lease, error) {
 
 // Run renews the lease until ctx ends.
 func (r *Renewer) Run(ctx context.Context) {
+	defer r.logRecovered(ctx)
 	retry := backoff.Backoff{Min: r.inst.Lease / 30, Max: r.inst.Lease / 6}
 	next := r.inst.Lease / 3
 	for {
@@ -196,6 +198,7 @@ func (r *Renewer) Run(ctx context.Context) {
 			}
 			continue
 		}
+		r.logRecovered(ctx)
 		if r.releaseIfStalled(ctx) {
 			continue
 		}

@@ -183,7 +183,9 @@ func (lease *Lease) Due(ctx context.Context, q storage.Query) ([]*storage.Record
 // TakeOver implements storage.Member.
 func (lease *Lease) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
 	defer lease.watchdog.Enter(ctx, "taking over rows")()
-	return lease.Member.TakeOver(ctx, q)
+	recs, err := lease.Member.TakeOver(ctx, q)
+	lease.renewer.countRecovered(recs)
+	return recs, err
 }
 
 // Heads implements storage.Member.
