@@ -71,11 +71,27 @@ func validateAuthorizer(a Authorizer) error {
 		return errors.New("BasicAuth needs at least one account")
 	}
 	for i, a := range accounts {
-		if a.Name == "" || strings.Contains(a.Name, ":") || a.Password == "" || a.Role != Viewer && a.Role != Operator {
-			return fmt.Errorf("BasicAuth: account %d needs a name without a colon, a password, and the role Viewer or Operator", i+1)
+		if problems := a.problems(); len(problems) > 0 {
+			return fmt.Errorf("BasicAuth: account %d: %s", i+1, strings.Join(problems, "; "))
 		}
 	}
 	return nil
+}
+
+func (a Account) problems() (problems []string) {
+	if a.Name == "" {
+		problems = append(problems, "Name is empty")
+	}
+	if strings.Contains(a.Name, ":") {
+		problems = append(problems, "Name must not contain a colon")
+	}
+	if a.Password == "" {
+		problems = append(problems, "Password is empty")
+	}
+	if a.Role != Viewer && a.Role != Operator {
+		problems = append(problems, "Role must be Viewer or Operator")
+	}
+	return problems
 }
 
 // authorize replies to a refused request itself.

@@ -88,13 +88,13 @@ func (s Subscription) together(other Subscription) error {
 			with, without = other, s
 		}
 		return fmt.Errorf("subscription %s has BrokerRetry, and subscription %s does not; all subscriptions of a group must use it, or none: "+
-			"add it to both, or move one to another subscribe.Group", with, without)
+			"add it to both, or move the new one to another subscribe.Group", with, without)
 	case *a != *b:
 		return fmt.Errorf("subscription %s has BrokerRetry(%d, %s), and subscription %s has BrokerRetry(%d, %s): a group has one retry queue, so the settings must match",
 			s, a.Attempts, a.Wait, other, b.Attempts, b.Wait)
 	case overlap(strings.Split(s.topic, "."), strings.Split(other.topic, ".")):
 		return fmt.Errorf("subscriptions %s and %s overlap: with BrokerRetry a message has one handler in a group; "+
-			"give one of them another subscribe.Group", s, other)
+			"give the new one another subscribe.Group, and leave a deployed one in the group that has its waiting messages", s, other)
 	}
 	return nil
 }

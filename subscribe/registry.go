@@ -73,7 +73,8 @@ func duplicates(subs []Subscription) error {
 	for _, s := range subs {
 		k := key{s.ownGroup(), s.key()}
 		if first, ok := seen[k]; ok {
-			errs = append(errs, fmt.Errorf("subscription %s is already registered: %s; give one of them another subscribe.Group or subscribe.Name", s, first))
+			errs = append(errs, fmt.Errorf("subscription %s is already registered: %s; give the new one another subscribe.Name or subscribe.Group, "+
+				"and leave a deployed one unchanged, because its waiting messages are stored under its name", s, first))
 			continue
 		}
 		seen[k] = s

@@ -10,7 +10,7 @@ import (
 func Example() {
 	logged := examplelog.Capture()
 	main()
-	fmt.Print(examplelog.Unintended(logged, "the log is full", "a statement wrote through Store.DB"))
+	fmt.Print(examplelog.Unintended(logged, "the log is full", "a statement wrote through the plain pool"))
 	// Output:
 	// with the inbox transaction, charges: 1
 	// without the inbox transaction, charges: 3

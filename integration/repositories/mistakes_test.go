@@ -88,7 +88,7 @@ func TestEscapesAreLoggedAfterAFailure(t *testing.T) {
 	logged := func(want int) {
 		t.Helper()
 		log := s.log.String()
-		if strings.Count(log, "published with cap.NoTx") != want || strings.Count(log, "wrote through Store.DB") != want ||
+		if strings.Count(log, "published with cap.NoTx") != want || strings.Count(log, "wrote through the plain pool") != want ||
 			strings.Count(log, "mistakes_test.go:") != 2*want {
 			t.Fatalf("want each warning %d times, with its caller:\n%s", want, log)
 		}

@@ -67,20 +67,25 @@ func (a *orderAdvice) compareTopics(g *group, key, topic string) {
 	if !known || previous == topic {
 		return
 	}
-	if first, second := g.orderedWithout(previous, topic), g.orderedWithout(topic, previous); first != nil && second != nil {
-		a.warned = true
-		g.c.cfg.Advice.Warn("messages with the same key reach separate ordered subscriptions, and can overtake each other; "+
-			"give their handlers subscribe.OrderedWith and the same name",
-			slog.String("group", g.name), slog.String("subscriber", first.Name), slog.String("other_subscriber", second.Name))
+	for _, first := range g.routes {
+		if !first.ordersWithout(previous, topic) {
+			continue
+		}
+		for _, second := range g.routes {
+			chosen := first.SharesOrder() && second.SharesOrder() // the program has given the orders different names
+			if chosen || !second.ordersWithout(topic, previous) {
+				continue
+			}
+			a.warned = true
+			g.c.cfg.Advice.Warn("messages with the same key reach separate ordered subscriptions, and can overtake each other; "+
+				"give their handlers subscribe.OrderedWith and the same name, or different names if different services publish the topics",
+				slog.String("group", g.name), slog.String("subscriber", first.Name), slog.String("other_subscriber", second.Name))
+			return
+		}
 	}
 }
 
-// orderedWithout returns an ordered subscription that takes one topic but not another, or nil.
-func (g *group) orderedWithout(takes, lacks string) *route {
-	for _, rt := range g.routes {
-		if rt.Ordered && rt.Matches(takes) && !rt.Matches(lacks) {
-			return rt
-		}
-	}
-	return nil
+// ordersWithout reports whether the subscription is ordered, and takes one topic but not another.
+func (rt *route) ordersWithout(takes, lacks string) bool {
+	return rt.Ordered && rt.Matches(takes) && !rt.Matches(lacks)
 }

@@ -22,7 +22,7 @@ const (
 		"and again after each retry; publish with nil as the transaction" + ifIntended
 	Started Escape = "a saga was started with cap.NoTx in a handler or transaction that then failed, so it runs anyway; " +
 		"start it with nil as the transaction" + ifIntended
-	Written Escape = "a statement wrote through Store.DB in a handler or transaction that then failed, so the write stays, " +
+	Written Escape = "a statement wrote through the plain pool in a handler or transaction that then failed, so the write stays, " +
 		"and a retry repeats it; build the repository on Store.ContextDB" + ifIntended
 	WrittenByPgx Escape = "a statement wrote through a *pgxpool.Pool in a handler or transaction that then failed, so the write stays, " +
 		"and a retry repeats it; build the repository on pgxstore.ContextPool" + ifIntended
