@@ -10,6 +10,7 @@ import (
 
 // reply publishes the reply of the handler that runs with ctx.
 func (b *Bus) reply(ctx context.Context, out attempt.Outgoing) error {
+	ctx = ContextWithTx(ctx, nil) // middleware may have given the handler another transaction, or NoTx
 	ctx = envelope.RequireIf(ctx, envelope.Received(ctx))
 	opts := make([]PublishOption, 0, len(out.Headers)+2)
 	for key, value := range out.Headers {

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -33,7 +34,8 @@ type reply struct {
 	carried   map[string]string
 	id        string
 	value     any
-	given     bool
+	// handlerCtx has the values that middleware has added. It is nil unless the handler has returned a value.
+	handlerCtx context.Context //nolint:containedctx // the reply is published after the middleware has returned
 }
 
 type replyKey struct{}
@@ -59,10 +61,11 @@ func RunReplying[T, R any](ctx context.Context, fn func(context.Context, T) (R, 
 	if err := handlercall.From(ctx).StartHandler(ctx); err != nil {
 		return err
 	}
-	a.given = false
+	a.handlerCtx = nil
 	r, err := fn(ctx, v)
 	if err == nil {
-		a.value, a.given = r, true
+		a.value = r
+		a.handlerCtx = ctx
 	}
 	return err
 }
@@ -122,15 +125,22 @@ func replyID(rec *storage.Record) string {
 // reply publishes the handler's reply.
 func (rt *Runner) reply(ctx context.Context) error {
 	a, ok := ctx.Value(replyKey{}).(*reply)
-	if !ok || !a.given || a.Topic == "" {
+	if !ok || a.handlerCtx == nil || a.Topic == "" {
 		return nil
 	}
 	headers := make(map[string]string, len(a.Headers)+len(a.carried))
 	maps.Copy(headers, a.Headers)
 	maps.Copy(headers, a.carried)
 	out := Outgoing{Topic: a.Topic, ReplyTo: a.ReplyTo, Headers: headers, Value: a.value, ID: a.id}
-	if err := rt.cfg.Reply(handlercall.From(ctx).Enter(ctx, handlercall.Safe), out); err != nil {
+	if err := rt.cfg.Reply(replyContext(ctx, a.handlerCtx), out); err != nil {
 		return fmt.Errorf("reply to %s: %w", a.Topic, err)
 	}
 	return nil
+}
+
+// replyContext has the values of the handler's context, which middleware may have cancelled. Its lifetime and
+// its access to the inbox transaction are those of the attempt. Its tenant is the request's, as the requester expects.
+func replyContext(ctx, handlerCtx context.Context) context.Context {
+	merged := tenant.With(valuesContext{ctx, context.WithoutCancel(handlerCtx)}, tenant.From(ctx))
+	return handlercall.From(ctx).Enter(merged, handlercall.Safe)
 }
