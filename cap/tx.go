@@ -85,7 +85,7 @@ func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) erro
 }
 
 //nolint:contextcheck // a transaction that is a context derives from ctx
-func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
+func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) (err error) {
 	ctx, leaveSlot, err := b.takeSlot(ctx)
 	if err != nil {
 		return fmt.Errorf("cap: begin: %w", err)
@@ -100,6 +100,7 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 	unknown := false
 	defer func() {
 		_ = tx.Rollback() // after an error or a panic; else nothing
+		err = txsession.ExplainIdle(tx, err)
 		leaveSlot()
 		if !committed {
 			own.escapes.Report(ctx)

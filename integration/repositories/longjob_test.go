@@ -2,12 +2,18 @@ package repositories
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
+	"time"
 
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/examples/longjob"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -56,4 +62,40 @@ func TestLongJobReportsProgressAndBlocksNoMigration(t *testing.T) {
 		results <- subscribe.Reject(errPlanned)
 		await(id, longjob.Status{Pages: 1, Failed: true})
 	}, harness.Kinds()...)
+}
+
+func TestErrorOfAnIdleTransactionNamesTheServersTimeout(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(s *site) {
+		limit, want := "SET SESSION wait_timeout = 1", "exceeds the server's wait_timeout"
+		session, alive := "SELECT CONNECTION_ID()", "SELECT count(*) FROM information_schema.PROCESSLIST WHERE ID = ?"
+		if s.is("postgres") {
+			limit, want = "SET LOCAL idle_in_transaction_session_timeout = '1s'", "25P03"
+			session, alive = "SELECT pg_backend_pid()", "SELECT count(*) FROM pg_stat_activity WHERE pid = ?"
+		}
+		idleUntilClosed := func(db *gorm.DB) error {
+			var id int
+			err := errors.Join(db.Raw(session).Scan(&id).Error, db.Exec(limit).Error)
+			time.Sleep(time.Second) // also by the client's clock
+			for found := 1; err == nil && found > 0; time.Sleep(20 * time.Millisecond) {
+				err = s.store.DB().Raw(alive, id).Scan(&found).Error
+			}
+			return err
+		}
+		onlyIdle := func(ctx context.Context) error { return idleUntilClosed(s.gorm.WithContext(ctx)) }
+		thenWrite := func(ctx context.Context) error {
+			return errors.Join(onlyIdle(ctx), creating(1)(s.gorm.WithContext(ctx)))
+		}
+		handle := gormstore.Handle(func(_ context.Context, tx *gorm.DB, n int) error {
+			return errors.Join(idleUntilClosed(tx), creating(n)(tx))
+		})
+		s.start(harness.Subscribe("once", func(ctx context.Context, _ int) error { return (*s.work.Load())(ctx) }, subscribe.FailedRetryCount(1)))
+		for name, f := range map[string]work{"commit": onlyIdle, "write": thenWrite} {
+			s.handle("once", f)
+			s.refused("JoinTx's "+name, s.bus.JoinTx(s.Context(), func(ctx context.Context, _ cap.Tx) error { return f(ctx) }), want)
+			s.expect("a handler's "+name, want)
+		}
+		s.handle("once", func(ctx context.Context) error { return handle(ctx, 1) })
+		s.expect("Handle", want)
+	}, "mariadb", "own mariadb", "postgres")
 }

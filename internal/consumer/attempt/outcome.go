@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -97,6 +98,7 @@ func (rt *Runner) isConflict(err error, inTx bool) bool {
 // explain adds to err the time limit that has ended the attempt. Such a limit also rolls back the inbox
 // transaction. A statement can then fail with any error of the driver, such as a closed connection.
 func (a *attempt) explain(err error) error {
+	err = txsession.ExplainIdle(a.inbox.tx, err) // the transaction has ended, so the field no longer changes
 	cause := context.Cause(a.ctx)
 	txTimedOut := errors.Is(cause, context.DeadlineExceeded) && a.inbox.begun()
 	if err != nil && txTimedOut && !errors.Is(err, cause) {

@@ -32,6 +32,7 @@ type Session struct {
 	joined        atomic.Bool   // a statement has come through a context
 	callouts      atomic.Uint64 // odd during a Callout
 	writes        atomic.Int64  // see NoteWrite
+	idle          idleness
 
 	turn     chan struct{} // whoever has sent to it may use the connection and the following fields
 	stack    []*savepoint  // those that exist in the database, oldest first
@@ -88,6 +89,7 @@ func Own(ctx context.Context, key any, level sql.IsolationLevel) *Session {
 	s.rollingBack = make(chan struct{})
 	s.owned = true
 	s.level = level
+	s.idle.start()
 	return s
 }
 
@@ -149,7 +151,7 @@ func (s *Session) Commit(ctx context.Context, commit, rollback func() error) err
 	err := s.Finish(ctx, func() error {
 		attempted = true
 		defer s.forget()
-		return commit()
+		return s.idle.noteEnd(commit())
 	})
 	if !attempted {
 		_ = s.Rollback(ctx, rollback) // the reason is more informative
@@ -165,7 +167,7 @@ func (s *Session) Rollback(ctx context.Context, rollback func() error) error {
 		defer s.unlock()
 		defer s.forget()
 		s.sealed = true
-		return s.tryRollback(rollback)
+		return s.idle.noteEnd(s.tryRollback(rollback))
 	}
 	if s.lock(ctx) == nil {
 		return end()

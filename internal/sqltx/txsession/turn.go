@@ -17,6 +17,7 @@ var errCallout = errors.New("gocap: the transaction is in a COPY whose source ma
 func (s *Session) lock(ctx context.Context) error {
 	select {
 	case s.turn <- struct{}{}:
+		s.idle.stop()
 		return nil
 	default:
 	}
@@ -48,6 +49,7 @@ func (s *Session) unlock() {
 			s.waiting = slices.Delete(s.waiting, i, i+1)
 		}
 	}
+	s.idle.start()
 	<-s.turn
 }
 
