@@ -49,8 +49,9 @@ func (s *Store) searchSQL(ctx context.Context, db dialect.Querier, f storage.Fil
 // CanSearch implements storage.Searcher.
 func (s *Store) CanSearch() bool { return true }
 
-// List implements storage.Operator. One call scans at most 20,000 rows. Content is
-// read by a second statement, which omits rows deleted in between.
+// List implements storage.Operator. One call scans at most 20,000 rows, and may read the
+// indexes of unfinished rows to skip finished ones. Content is read by
+// a second statement, which omits rows deleted in between.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (l storage.Listing, err error) {
 	if err := cmp.Or(s.err, f.Validate(), p.Validate()); err != nil {
 		return l, err
@@ -71,7 +72,15 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	if err != nil || none {
 		return storage.Listing{}, err
 	}
-	var l storage.Listing
+	if v.Source == dialect.InBacklog {
+		return s.scanBacklog(ctx, v, p, outOfTime)
+	}
+	return s.scanPage(ctx, v, p, outOfTime)
+}
+
+// scanPage reads growing windows until the page is full or a limit is reached.
+func (s *Store) scanPage(ctx context.Context, v dialect.View, p storage.Page, outOfTime func() bool) (l storage.Listing, _ error) {
+	f := v.Filter
 	left := maxScanned
 	if v.Source == dialect.InStates && f.Key+f.Tenant+f.CorrelationID+f.ErrorText+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
 		left = maxScattered
@@ -81,7 +90,7 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	step := maxScanned
 	if p.TimeLimit > 0 && v.Source == dialect.InStates {
 		step = scatteredStep
-	} else if p.TimeLimit > 0 && v.Source == dialect.InAll {
+	} else if p.TimeLimit > 0 && (v.Source == dialect.InAll || v.Source == dialect.InBacklog) {
 		step = contiguousStep
 	}
 	for {
@@ -144,7 +153,7 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 	case unfinished, p.Unfinished:
 		v.Source, v.Ranges, err = s.unfinished(ctx, f)
 	}
-	if err == nil && (v.Source == dialect.InAll || v.Source == dialect.InStates) {
+	if err == nil && slices.Contains([]dialect.Source{dialect.InAll, dialect.InBacklog, dialect.InStates}, v.Source) {
 		err = s.bound(ctx, &v, cmp.Or(max(p.Skew, 0), defaultSkew))
 	}
 	return v, false, err
@@ -158,7 +167,7 @@ func (s *Store) unfinished(ctx context.Context, f storage.Filter) (dialect.Sourc
 	}
 	n, err := dialect.ReadAll[int](ctx, s.reader, s.operatorSQL(f.Box).DueCount(in))
 	if err == nil && n[0] > dialect.MaxSorted {
-		return dialect.InAll, dialect.Ranges{}, nil
+		return dialect.InBacklog, in, nil
 	}
 	return dialect.InDue, in, err
 }

@@ -188,3 +188,17 @@ func callsOnOtherTables(t *testing.T, s *gormstore.Store) map[string]func() erro
 		},
 	}
 }
+
+func TestALargeBacklogIsListedWithoutTheHistory(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s, pool, rec := recorded(t, prepared)
+	createNumbers(t, s)
+	sqltest.Exec(t, s, fmt.Sprintf(`INSERT INTO cap_published (id, version, name, ordering_key, status, due_at, expires_at, added_at, updated_at, size, headers, body)
+		SELECT UNHEX(LPAD(HEX(i), 32, '0')), 'v1', i, IF(i MOD 2, NULL, 'k'), IF(%[1]s, 0, 2), IF(%[1]s, 1, NULL), IF(%[1]s, NULL, 9e18), 1, 1, 0, '', ''
+		FROM (SELECT a.i * %[2]d + b.i + 1 AS i FROM n AS a JOIN n AS b WHERE a.i < %[3]d) AS numbers ORDER BY i`,
+		sqltest.InBacklog, manyRows, sqltest.BacklogRows/manyRows))
+	rec.Take()
+	sqltest.ListsLargeBacklog(t, s)
+	checkPlans(t, pool, rec.Take())
+}

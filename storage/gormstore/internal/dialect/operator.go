@@ -3,6 +3,7 @@ package dialect
 import (
 	"context"
 	"database/sql"
+	"math"
 	"math/bits"
 	"slices"
 	"strconv"
@@ -100,6 +101,7 @@ const (
 	InAll      Source = iota // all, in order of seq
 	InStates                 // those of some states, in order of seq
 	InDue                    // unfinished rows, if there are few
+	InBacklog                // as InAll, but without long stretches of finished rows
 	InIDs                    // those of the filter
 	InMessages               // those of a message id
 )
@@ -108,7 +110,7 @@ const (
 type View struct {
 	Filter    storage.Filter
 	Source    Source
-	Ranges    Ranges         // of InDue
+	Ranges    Ranges         // of InDue and InBacklog
 	Keys      []MessageScope // of InMessages
 	Low, High int64          // between these, both excluded
 	Oldest    bool
@@ -353,6 +355,21 @@ func (o OperatorSQL) DueCount(in Ranges) Query {
 		return `(SELECT count(*) FROM (` + o.FirstRows(`SELECT seq FROM `+o.From(ix)+` WHERE `+where+` ORDER BY `+order, MaxSorted+1) + `) AS ` + partNames[ix] + `)`
 	}
 	return o.Query(`SELECT ` + some(ByDue) + ` + ` + some(ByKey))
+}
+
+// NextUnfinished selects the first seq of a view that the indexes of unfinished rows have, or 0. It
+// reads all their entries. The subqueries keep a planner from searching the table in order of seq.
+func (o OperatorSQL) NextUnfinished(v View) Query {
+	all := func(ix Index) string {
+		where, order := o.IndexScan(ix, v.Ranges)
+		return `SELECT seq FROM (` + o.FirstRows(`SELECT seq FROM `+o.From(ix)+` WHERE `+where+` ORDER BY `+order, math.MaxInt32) + `) AS ` + partNames[ix]
+	}
+	first := `max(seq)`
+	if v.Oldest {
+		first = `min(seq)`
+	}
+	return o.Query(`SELECT coalesce(` + first + `, 0) FROM (` + all(ByDue) + ` UNION ALL ` + all(ByKey) + `) AS u WHERE seq > ` +
+		o.Add(v.Low, "bigint") + ` AND seq < ` + o.Add(v.High, "bigint"))
 }
 
 // NextScope selects the next prefix of the inbox's unique index.
