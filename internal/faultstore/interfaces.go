@@ -36,6 +36,7 @@ const (
 	Metadata
 	EntryFinder
 	ReceivedFinder
+	HeadFinder
 	SagaStore
 	ScheduleStore
 	Advancer
@@ -55,7 +56,7 @@ const (
 	AllOptional = ofStorage | ofMember | ofWriter
 
 	ofStorage = SubscriptionInspector | Editor | OutboxChecker | IndexAuditor | EntryFinder | ReceivedFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
-		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
+		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler | HeadFinder
 	ofMember = Glancer | Sharer | TenantPoller
 	ofWriter = EndNotifier | EndProber | EndLearner
 )
@@ -82,6 +83,7 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		EntryFinder:      reflect.TypeFor[storage.EntryFinder](),
+		HeadFinder:       reflect.TypeFor[storage.HeadFinder](),
 		ReceivedFinder:   reflect.TypeFor[storage.ReceivedFinder](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
 		ScheduleStore:    reflect.TypeFor[storage.ScheduleStore](),
@@ -125,7 +127,7 @@ func implemented(v any) Interfaces {
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) | has[storage.TimerFinder](v, TimerFinder) | has[storage.ReceivedFinder](v, ReceivedFinder) |
 		has[storage.Editor](v, Editor) | has[storage.OutboxChecker](v, OutboxChecker) | has[storage.IndexAuditor](v, IndexAuditor) |
-		has[storage.SubscriptionInspector](v, SubscriptionInspector) |
+		has[storage.SubscriptionInspector](v, SubscriptionInspector) | has[storage.HeadFinder](v, HeadFinder) |
 		has[storage.Compactor](v, Compactor) | has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 

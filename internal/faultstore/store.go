@@ -249,6 +249,16 @@ func (s *store) Subscribers(ctx context.Context, version, group string) ([]strin
 	return as[storage.SubscriberLister](s.inner).Subscribers(ctx, version, group)
 }
 
+func (s *store) FindHead(ctx context.Context, b storage.Box, of *storage.Record) (storage.ID, error) {
+	if err := s.hooks.before(ctx, Call{Method: "FindHead", Box: b}); err != nil {
+		return storage.ID{}, err
+	}
+	if hook := s.hooks.FindHead; hook != nil {
+		return hook(ctx, b, of)
+	}
+	return as[storage.HeadFinder](s.inner).FindHead(ctx, b, of)
+}
+
 func (s *store) FindReceived(ctx context.Context, scope storage.InboxScope, messageIDs []string) ([]string, error) {
 	if err := s.hooks.before(ctx, Call{Method: "FindReceived"}); err != nil {
 		return nil, err

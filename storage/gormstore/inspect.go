@@ -110,3 +110,18 @@ func inspect[T any](ctx context.Context, s *Store, b storage.Box, limit int, rea
 	})
 	return found, err
 }
+
+var _ storage.HeadFinder = (*Store)(nil)
+
+// FindHead implements storage.HeadFinder.
+func (s *Store) FindHead(ctx context.Context, b storage.Box, of *storage.Record) (storage.ID, error) {
+	q := storage.HeadQuery{Group: of.Group, Subscriber: of.Subscriber, Keys: []string{of.Key}}
+	heads, err := inspect(ctx, s, b, 1, func() ([]dialect.Head, error) { return s.d.Heads(ctx, s.reads, b, of.Version, q) })
+	if err != nil {
+		return storage.ID{}, fmt.Errorf("gormstore: find the head of a key in %s: %w", b, err)
+	}
+	if len(heads) == 0 {
+		return storage.ID{}, nil
+	}
+	return heads[0].ID, nil
+}

@@ -79,3 +79,19 @@ func (m *member) ordered(key queueKey) bool {
 	}
 	return false
 }
+
+var _ storage.HeadFinder = (*Store)(nil)
+
+// FindHead implements storage.HeadFinder.
+func (s *Store) FindHead(ctx context.Context, b storage.Box, of *storage.Record) (storage.ID, error) {
+	if err := ctx.Err(); err != nil {
+		return storage.ID{}, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	head := s.boxes(b).keyed[queueKey{of.Version, of.Group, of.Subscriber}][of.Key].first()
+	if head == nil {
+		return storage.ID{}, nil
+	}
+	return head.row.ID, nil
+}

@@ -117,3 +117,20 @@ func (b *box) headsOf(ctx context.Context, queue string, keys []string, depth in
 	slices.SortFunc(more, byKey)
 	return append(docs, more...), err
 }
+
+var _ storage.HeadFinder = (*Store)(nil)
+
+// FindHead implements storage.HeadFinder.
+func (s *Store) FindHead(ctx context.Context, b storage.Box, of *storage.Record) (storage.ID, error) {
+	return call(ctx, s, "find the head of a key", func(ctx context.Context) (storage.ID, error) {
+		messages, err := s.box(b)
+		if err != nil {
+			return storage.ID{}, err
+		}
+		docs, err := messages.headsOf(ctx, joined(of.Version, of.Group, of.Subscriber), []string{toText(of.Key)}, 1)
+		if err != nil || len(docs) == 0 {
+			return storage.ID{}, err
+		}
+		return storage.ID(docs[0].ID), nil
+	})
+}

@@ -60,6 +60,12 @@ func TestPollsExamineFewDocuments(t *testing.T) {
 		"List by id":    list(storage.Filter{Version: "v1", Group: "g", Subscriber: "s", Topic: mine[0].Topic, MessageID: "unknown"}),
 		"List failed":   list(storage.Filter{States: []storage.State{storage.StateFailed}}),
 		"List retrying": list(storage.Filter{States: []storage.State{storage.StateRetrying}}),
+		"List the oldest": func() error {
+			f := storage.Filter{Box: storage.Inbox, States: []storage.State{storage.StateScheduled, storage.StateRetrying}}
+			_, err := s.List(ctx, f, storage.Page{Limit: 10, Oldest: true})
+			return err
+		},
+		"FindHead": func() error { _, err := s.FindHead(ctx, storage.Inbox, keyed[100]); return err },
 		"PollTenants": func() error {
 			_, err := m.(storage.TenantPoller).PollTenants(ctx, storage.TenantQuery{Group: "g", Subscriber: "s", Tenants: 5, Depth: 4, Keyed: true})
 			return err

@@ -81,6 +81,16 @@ func (e *env) wantHeads(what string, got []storage.Head, want ...*storage.Record
 	}
 }
 
+// wantFoundHead checks the optional storage.HeadFinder.
+func (e *env) wantFoundHead(b storage.Box, of *storage.Record, want storage.ID) {
+	e.Helper()
+	if finder, ok := storage.As[storage.HeadFinder](e.store); ok {
+		got, err := finder.FindHead(e.op(), b, of)
+		e.must(err, "find a head")
+		e.wantIDs("FindHead", []storage.ID{got}, want)
+	}
+}
+
 func headsFirst(e *env) {
 	m := e.join(storage.Outbox)
 	a, b := e.keyed(3, m, "a"), e.keyed(2, m, "b")
@@ -93,6 +103,12 @@ func headsFirst(e *env) {
 	e.wantHeads("after the first of b has failed permanently", e.allHeads(m, "", ""), a[1], b[1])
 	e.mustSettle(m, succeed(a[2]))
 	e.wantHeads("after one out of order", e.allHeads(m, "", ""), a[1], b[1])
+	e.wantFoundHead(storage.Outbox, a[2], a[1].ID)
+	first := e.keyedDelivery("g", "s", "a")
+	second := e.keyedDelivery("g", "s", "a")
+	e.accept(e.join(storage.Inbox), e.keyedDelivery("g", "other", "a"), first, second)
+	e.wantFoundHead(storage.Inbox, second, first.ID)
+	e.wantFoundHead(storage.Inbox, e.keyedDelivery("g", "s", "b"), storage.ID{})
 }
 
 func headsOfOthers(e *env) {
