@@ -126,14 +126,14 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	return r.redirect(next)
 }
 
-// applyBulk changes at most the number of messages or sagas that the user has confirmed.
+// applyBulk changes at most the number of messages or sagas that the user has confirmed, and no newer ones.
 // It replies once the change has an audit entry, or else when the change has finished.
 func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Operator) error {
-	run, err := parseBulkChange(op, r, "action", "most", "repeat_effects", "for_group")
+	run, err := parseBulkChange(op, r, "action", "most", "through", "repeat_effects", "for_group")
 	if err != nil {
 		return err
 	}
-	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes", ForGroup: r.Form.Get("for_group")}
+	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes", ForGroup: r.Form.Get("for_group"), Through: r.Form.Get("through")}
 	if limit := r.Form.Get("most"); limit != "all" {
 		if b.Most, err = strconv.Atoi(limit); err != nil || b.Most < 1 {
 			return badRequest(`most must be the confirmed number of messages, or "all"`)

@@ -27,6 +27,7 @@ type sharedCensus struct {
 	latest    *operator.Census // nil after a failure
 	begun     time.Time
 	restUntil time.Time
+	change    time.Time     // the lastChange before the newest count began
 	running   chan struct{} // closed when the count ends; nil between counts
 }
 
@@ -46,7 +47,7 @@ func (c *counting) include(other counting) {
 // census returns the latest count of a service, or nil if there is none yet. With the parameter
 // "exact", it waits for a count that is running.
 func (d *Dashboard) census(ctx context.Context, r *request, s *service) (*operator.Census, counting) {
-	if running, begun := d.renewCensus(ctx, s); running != nil {
+	if running, begun := d.renewCensus(ctx, s, s.lastChange(ctx)); running != nil {
 		wait := censusWait - time.Since(begun)
 		if r.Form.Has("exact") {
 			wait = censusTimeout
@@ -66,12 +67,26 @@ func (d *Dashboard) census(ctx context.Context, r *request, s *service) (*operat
 	return c.latest, counting{CountedAt: c.latest.At}
 }
 
-// renewCensus starts a count if one is due, and returns the one that is running.
-func (d *Dashboard) renewCensus(ctx context.Context, s *service) (running <-chan struct{}, begun time.Time) {
+// lastChange returns when an operator last finished a change, in whichever process. It is zero
+// if the audit log cannot tell, and counts are then renewed only after their rest.
+func (s *service) lastChange(ctx context.Context) (last time.Time) {
+	const recentEntries = 10
+	entries, _ := s.op.Audit(ctx, "", recentEntries)
+	for _, e := range entries {
+		if e.Finished && e.Result.Done > 0 && e.UpdatedAt.After(last) {
+			last = e.UpdatedAt
+		}
+	}
+	return last
+}
+
+// renewCensus starts a count if the last one has rested or precedes a change, and returns the one that is running.
+func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Time) (running <-chan struct{}, begun time.Time) {
 	c := &s.census
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.running != nil || time.Now().Before(c.restUntil) {
+	outdated := change.After(c.change)
+	if c.running != nil || !outdated && time.Now().Before(c.restUntil) {
 		return c.running, c.begun
 	}
 	if time.Since(c.restUntil) > staleAfter {
@@ -80,6 +95,7 @@ func (d *Dashboard) renewCensus(ctx context.Context, s *service) (running <-chan
 	if err := d.jobs.start(ctx, func(ctx context.Context) { c.finish(d.count(ctx, s)) }); err == nil {
 		c.running = make(chan struct{})
 		c.begun = time.Now()
+		c.change = change
 	}
 	return c.running, c.begun
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/operator"
 )
 
 func TestViewersGetBoundsAtOnceAndThenShareOneCount(t *testing.T) {
@@ -38,5 +39,19 @@ func TestAnUnavailableServiceLeavesTheAnswersOpen(t *testing.T) {
 		s.get("", "Backlog<strong>?<", "Retrying<strong>?<", "Failed<strong >?<")
 		s.wantAbsent("failures", "No failures here")
 		s.wantAbsent("search?q=295", "No messages match")
+	})
+}
+
+func TestAChangeByAnyOperatorRenewsTheCount(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.failOnColdStore(time.Millisecond)
+		s.get("?exact=1", "Permanently failed messages: 5.")
+		s.fixed.Store(true)
+		_, err := s.op.RetryMatching(s.Context(), operator.Filter{Box: operator.Received}, operator.Bulk{Most: 3})
+		must(s.T, err)
+		s.get("?exact=1", "Permanently failed messages: 2.")
+		time.Sleep(5 * time.Second)
+		s.get("?exact=1", "Counted 6 s ago")
 	})
 }

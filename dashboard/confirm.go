@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/url"
@@ -39,7 +40,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}
-	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due"}
+	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "through"}
 	op, _ := r.service.scanner(ctx, r)
 	run, err := parseBulkChange(op, r, notFilter...)
 	if err != nil {
@@ -54,7 +55,8 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if p.Result, err = r.preview(ctx, run); err != nil {
 		return err
 	}
-	next := []string{"after", p.Next}
+	p.Through = cmp.Or(p.Through, r.Form.Get("through"))
+	next := []string{"after", p.Next, "through", p.Through}
 	for name, sum := range map[string]*int{"counted": &p.Done, "skipped": &p.Refused, "due": &p.AlreadyDue} {
 		earlier, err := r.earlierCount(name)
 		if err != nil {

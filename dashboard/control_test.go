@@ -126,3 +126,14 @@ func TestCompactedMessageSaysWhyItHasNoBody(t *testing.T) {
 		s.wantAbsent("search?q="+id, "action=replay")
 	})
 }
+
+func TestAConfirmationThatIsSentTwiceLeavesNewMessagesAlone(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		apply := s.find(s.get("confirm?action=delete&state=failed"), "apply?") + "&most=1"
+		s.publish(order{Error: "declined"})
+		s.open("POST", apply, `id="count">1<`)
+		s.open("POST", apply, `id="count">0<`)
+	})
+}

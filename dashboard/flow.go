@@ -13,6 +13,7 @@ import (
 type flowNode struct {
 	MessageID      string // empty for a group
 	Title, Service string
+	Subscriber     string            // see operator.Delivery
 	Row            *operator.Message // nil if none was found
 	Current        bool              // the page is about Row
 	BrokerRetry    bool
@@ -33,6 +34,7 @@ func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 	step.MessageID = s.MessageID
 	for _, d := range s.Deliveries {
 		group := newNode(d.Group, d.Received, current)
+		group.Subscriber = d.Subscriber
 		if d.Received != nil && d.Received.Topic != s.Topic { // another framework has used the id twice
 			group.Title += " · " + d.Received.Topic
 		}

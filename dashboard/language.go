@@ -55,8 +55,9 @@ func (l *language) funcs() template.FuncMap {
 	return template.FuncMap{
 		"lang": func() string { return l.tag },
 		"t":    l.translate, "duration": l.duration, "precise": l.precise, "relative": l.relative,
-		"utc":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
-		"iso":  func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
+		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
+		"number": number, "backlog": backlog,
 		"link": link, "messageLink": messageLink, "nameLink": nameLink, "linkOf": linkOf,
 		"words": strings.Fields, "status": status, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
 	}
@@ -66,7 +67,7 @@ func (l *language) translate(text string, args ...any) string {
 	if text = cmp.Or(l.texts[text], text); len(args) == 0 {
 		return text
 	}
-	return fmt.Sprintf(text, args...)
+	return fmt.Sprintf(text, withSeparators(args)...)
 }
 
 func (l *language) duration(d time.Duration) string {

@@ -175,3 +175,6 @@ func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 		p.BrokerBacklog += *g.BrokerBacklog
 	}
 }
+
+// backlog counts what every page means by that word, as operator.SubscriptionStats does.
+func backlog(b operator.Backlog) operator.Amount { return b.Scheduled.Plus(b.Retrying) }

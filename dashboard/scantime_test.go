@@ -92,7 +92,7 @@ func TestConfirmationCountsOnAndChangesNoMoreThanItShows(t *testing.T) {
 		s.failOnColdStore(time.Millisecond)
 		first := s.get("confirm?action=retry&cause=declined", `id="count">1<`, "counted so far", `name="most" value="1"`)
 		second := s.get(s.find(first, "confirm?"), `id="count">3<`, `name="most" value="3"`)
-		s.get(s.find(second, "confirm?")+"&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined"`)
+		s.get(s.find(second, "confirm?")+"&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined&amp;through=`)
 		s.fixed.Store(true)
 		s.open(http.MethodPost, s.find(second, "apply?")+"&most=3")
 		s.wantRuns(3, 5)

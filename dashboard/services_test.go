@@ -83,8 +83,8 @@ func TestOverviewOfSeveralServicesSharesTheCountLimit(t *testing.T) {
 			cfg.Services = append(cfg.Services, dashboard.Service{Name: "idle" + strconv.Itoa(i), Storage: memstore.New(memstore.Config{})})
 		}
 		s.configure(cfg)
-		s.get(s.find(s.get("", "Counting stopped early"), "./?exact"), ">1200<")
-		s.get("?service=shop", ">1200<")
+		s.get(s.find(s.get("", "Counting stopped early"), "./?exact"), ">1,200<")
+		s.get("?service=shop", ">1,200<")
 	})
 }
 

@@ -56,6 +56,12 @@ type site struct {
 // inSite runs a test in virtual time.
 func inSite(t *testing.T, test func(s *site)) {
 	t.Helper()
+	inSiteWith(t, nil, test)
+}
+
+// inSiteWith is inSite with further subscriptions.
+func inSiteWith(t *testing.T, more []subscribe.Subscription, test func(s *site)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{T: t, store: memstore.New(memstore.Config{})}
 		bill := func(_ context.Context, o order) error {
@@ -69,9 +75,9 @@ func inSite(t *testing.T, test func(s *site)) {
 		var err error
 		s.bus, err = cap.New(cap.Options{
 			Storage: s.store, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler),
-			Subscriptions: []subscribe.Subscription{
+			Subscriptions: append([]subscribe.Subscription{
 				subscribe.To("order.placed", bill, subscribe.Group("billing")), subscribe.To("order.placed", mail, subscribe.Group("mail")),
-			},
+			}, more...),
 		})
 		must(t, err)
 		must(t, s.bus.Start(t.Context()))

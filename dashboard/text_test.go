@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/capbus/gocap/operator"
 )
 
 func TestEveryTextIsTranslated(t *testing.T) {
@@ -29,6 +31,14 @@ func TestEveryTextIsTranslated(t *testing.T) {
 				t.Errorf("%s: %q is translated as %q", name, m[1], zh)
 			}
 		}
+	}
+}
+
+func TestLargeNumbersHaveSeparators(t *testing.T) {
+	t.Parallel()
+	got := new(language).translate("%d %d %s %s %s %s", 999, int64(1234567), operator.Amount{Count: 100000, More: true}, number("1200.5"), number(new(1000)), "2027")
+	if want := "999 1,234,567 100,000+ 1,200.5 1,000 2027"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -31,6 +31,8 @@ type Result struct {
 	// Next is set in the reports that a dry run on messages gives to Bulk.Progress. As Bulk.After, it
 	// selects the messages that this result does not cover.
 	Next string `json:"-"`
+	// Through is the position of the newest message or saga that a dry run has counted as Done. Pass it as Bulk.Through.
+	Through string `json:"-"`
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
@@ -59,6 +61,15 @@ func (r Result) Err() error {
 func (r *Result) refuse(id string, why error) {
 	if r.Refused++; len(r.Refusals) < maxRefusals {
 		r.Refusals = append(r.Refusals, Refusal{ID: id, Err: why, Why: why.Error()})
+	}
+}
+
+// count adds a row that a dry run would change.
+func (r *Result) count(a storage.Action, row *storage.Row) {
+	r.Done++
+	r.Through = formatCursor(row.Position.Seq)
+	if a == storage.Requeue && row.State() == Succeeded {
+		r.Replayed++
 	}
 }
 
@@ -93,6 +104,9 @@ type Bulk struct {
 	After string
 	// Most is how many are changed at most, oldest first. Defaults to all.
 	Most int
+	// Through is the Result.Through of the dry run that somebody has confirmed. Newer messages or sagas are
+	// left alone, however late or often the change is made. Defaults to the newest when the change begins.
+	Through string
 	// ConfirmReplay allows Replay to repeat work that has succeeded.
 	ConfirmReplay bool
 	// ForGroup restricts a Replay of published messages to one group, named with its prefix and
@@ -311,16 +325,25 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 	return r, nil
 }
 
-// batches stops at the row that was the newest at its start. A replay would otherwise
-// follow live traffic and run new messages twice.
+// lastSeq returns where a bulk change ends: at Bulk.Through, or else at the row that is the newest
+// now. A replay would otherwise follow live traffic and run new messages twice.
+func (c *change) lastSeq(ctx context.Context, box Box, b Bulk) (int64, error) {
+	if through, _ := parseCursor(b.Through); through > 0 {
+		return through, nil
+	}
+	newest, _, err := c.firstRow(ctx, box, storage.Page{})
+	return newest, err
+}
+
+// batches changes the matching rows page by page, up to lastSeq.
 func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 	r := c.result
-	newest, _, err := c.firstRow(ctx, f.Box, storage.Page{})
+	newest, err := c.lastSeq(ctx, f.Box, b)
 	if err != nil {
 		return err
 	}
 	after, _ := parseCursor(b.After) // Bulk.validate has checked it
-	for p := (storage.Page{Limit: bulkPage, Oldest: true, After: after}); ; {
+	for p := (storage.Page{Limit: bulkPage, Oldest: true, After: after, Unfinished: c.action == ActionGiveUp}); ; {
 		if c.checkpoint(); b.Progress != nil {
 			soFar := *r
 			if b.DryRun {
@@ -329,8 +352,9 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 			b.Progress.Report(soFar)
 		}
 		l, err := c.list(ctx, f, p)
-		if i := slices.IndexFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest }); i >= 0 {
-			l.Rows, l.Next = l.Rows[:i], 0
+		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest })
+		if l.Next >= newest {
+			l.Next = 0
 		}
 		if err == nil {
 			err = c.bulk(ctx, f, b, l)
@@ -355,7 +379,10 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 // than meant.
 func (b Bulk) validate(f Filter) error {
 	_, validCursor := parseCursor(b.After)
+	_, validThrough := parseCursor(b.Through)
 	switch {
+	case !validThrough:
+		return fmt.Errorf("Bulk.Through is %.50q; it must be the Result.Through of a dry run", b.Through)
 	case !validCursor, b.After != "" && !b.DryRun:
 		return fmt.Errorf("Bulk.After is %.50q; it needs Bulk.DryRun, and must be the Result.Next of a dry run", b.After)
 	case b.Most < 0:
@@ -391,15 +418,13 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 			c.leave(row.ID, ErrGivenUp)
 		case page.Next != 0 && !b.DryRun && c.unblocks(row):
 			c.blockers = append(c.blockers, row.ID)
+		case b.DryRun:
+			r.count(a, row)
 		default:
 			ids = append(ids, row.ID)
-			if b.DryRun && a == storage.Requeue && row.State() == Succeeded {
-				r.Replayed++
-			}
 		}
 	}
-	if b.DryRun || len(ids) == 0 {
-		r.Done += len(ids)
+	if len(ids) == 0 {
 		return nil
 	}
 	if err := c.eraseAttemptsFirst(ctx, ids); err != nil {

@@ -15,10 +15,12 @@ const MaxGrouped = 2 * storage.MaxPage
 // MaxCauses is how many groups Failures.Add keeps.
 const MaxCauses = 1000
 
-// FailureGroup is the set of messages with one topic, group and cause.
+// FailureGroup is the set of messages with one topic, subscription and cause.
 type FailureGroup struct {
 	Topic string `json:"topic"`
 	Group string `json:"group,omitempty"`
+	// Subscriber is empty in the outbox, and if no subscription matches.
+	Subscriber string `json:"subscriber,omitempty"`
 	// Cause is the GeneralCause of the messages, and selects them as Filter.Cause.
 	Cause string `json:"cause"`
 	Count int    `json:"count"`
@@ -49,7 +51,7 @@ type Failures struct {
 	Next string `json:"-"`
 }
 
-// Failures groups the messages that match f by topic, group and cause. f.States defaults
+// Failures groups the messages that match f by topic, subscription and cause. f.States defaults
 // to Failed.
 func (o *Operator) Failures(ctx context.Context, f Filter) (Failures, error) {
 	return o.FailuresAfter(ctx, f, "")
@@ -70,10 +72,10 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 			return Failures{}, err
 		}
 		for _, m := range l.Messages {
-			k := failureKey{m.Service, m.Topic, m.Group, GeneralCause(m.LastError)}
+			k := failureKey{m.Service, m.Topic, m.Group, m.Subscriber, GeneralCause(m.LastError)}
 			g := groups[k]
 			if g == nil {
-				g = &FailureGroup{Topic: k.topic, Group: k.group, Cause: k.cause, Newest: m}
+				g = &FailureGroup{Topic: k.topic, Group: k.group, Subscriber: k.subscriber, Cause: k.cause, Newest: m}
 				groups[k], out.Groups = g, append(out.Groups, g)
 			}
 			g.Count, g.Oldest = g.Count+1, m.AddedAt
@@ -100,7 +102,7 @@ func (f *Failures) Add(older Failures) {
 	for _, g := range older.Groups {
 		sum := known[g.key()]
 		if sum == nil {
-			sum = &FailureGroup{Topic: g.Topic, Group: g.Group, Cause: g.Cause, Newest: g.Newest, More: f.Rest.Count > 0}
+			sum = &FailureGroup{Topic: g.Topic, Group: g.Group, Subscriber: g.Subscriber, Cause: g.Cause, Newest: g.Newest, More: f.Rest.Count > 0}
 			f.Groups = append(f.Groups, sum)
 		}
 		sum.Count += g.Count
@@ -129,10 +131,10 @@ func (f *Failures) Total() int {
 	return total
 }
 
-type failureKey struct{ service, topic, group, cause string }
+type failureKey struct{ service, topic, group, subscriber, cause string }
 
 func (g *FailureGroup) key() failureKey {
-	return failureKey{g.Newest.Service, g.Topic, g.Group, g.Cause}
+	return failureKey{g.Newest.Service, g.Topic, g.Group, g.Subscriber, g.Cause}
 }
 
 func largestFirst(a, b *FailureGroup) int { return cmp.Compare(b.Count, a.Count) }

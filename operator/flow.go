@@ -35,6 +35,9 @@ type Step struct {
 type Delivery struct {
 	Service string `json:"service,omitempty"`
 	Group   string `json:"group"`
+	// Subscriber is set if several subscriptions of the group have received the message. A message names only
+	// the group that published it, so the Caused of the first subscription then covers all of them.
+	Subscriber string `json:"subscriber,omitempty"`
 	// Received is nil if the inbox has no row: the message has not arrived or has been deleted, or
 	// the group has no inbox.
 	Received    *Message `json:"received,omitempty"`
@@ -149,6 +152,7 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 		r.of.add(r.Message)
 	}
 	for _, step := range steps {
+		step.nameSubscriptions()
 		t.addSubscribers(step)
 	}
 	return steps
@@ -184,6 +188,17 @@ func (s *Step) add(m *Message) {
 	}
 }
 
+// nameSubscriptions tells the rows of one group apart.
+func (s *Step) nameSubscriptions() {
+	for _, d := range s.Deliveries {
+		for _, other := range s.Deliveries {
+			if other.Service == d.Service && other.Group == d.Group && other.Received.Subscriber != d.Received.Subscriber {
+				d.Subscriber = d.Received.Subscriber
+			}
+		}
+	}
+}
+
 // addSubscribers adds the groups that should get a message, but have no row of it.
 func (t *tracer) addSubscribers(s *Step) {
 	serviceOf := map[string]string{} // by instance, because services may share tables
@@ -207,7 +222,7 @@ func (t *tracer) addSubscribers(s *Step) {
 		}
 	}
 	slices.SortStableFunc(s.Deliveries, func(a, b *Delivery) int {
-		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Group, b.Group))
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Group, b.Group), cmp.Compare(a.Subscriber, b.Subscriber))
 	})
 }
 

@@ -84,6 +84,9 @@ func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Re
 	if b.Most < 0 {
 		return Result{}, fmt.Errorf("operator: %s: %w: %w", ActionUnpark, ErrInvalid, b.validate(Filter{}))
 	}
+	if b.Through != "" {
+		return Result{}, fmt.Errorf("operator: %s: %w: parked messages have no position for Bulk.Through; use Bulk.Most", ActionUnpark, ErrInvalid)
+	}
 	parking, ok := o.cfg.Parking.(transport.BulkParking)
 	if !ok {
 		return Result{}, fmt.Errorf("operator: %s: %w by the transport; retry the messages one by one", ActionUnpark, errors.ErrUnsupported)

@@ -160,6 +160,7 @@ func (o *Operator) SagaCauses(ctx context.Context, name string) (causes []SagaCa
 
 type stuckSaga struct {
 	name, id, cause string
+	run             string // sorts by the time of the start
 	plainCause      string // the result of Cause, which also selects the saga
 	refusal         error  // of a retry
 }
@@ -173,7 +174,7 @@ func (o *Operator) stuckSagas(ctx context.Context, name string, limit int) (all 
 		}
 		for _, s := range sagas {
 			cause := GeneralCause(s.Problem())
-			all = append(all, stuckSaga{s.Name, s.ID, cause, Cause(s.Problem()), requestRepair(s, sagastate.Retry, "")})
+			all = append(all, stuckSaga{s.Name, s.ID, cause, s.Run, Cause(s.Problem()), requestRepair(s, sagastate.Retry, "")})
 			f.After = s.Run
 		}
 		if len(sagas) < f.Limit {
@@ -189,12 +190,10 @@ func (o *Operator) RetrySagas(ctx context.Context, name, cause string, b Bulk) (
 	if b.Most < 0 {
 		return Result{}, fmt.Errorf("operator: retry sagas: %w: Bulk.Most is negative", ErrInvalid)
 	}
-	sagas, err := o.stuckSagas(ctx, name, math.MaxInt)
+	sagas, err := o.sagasToRetry(ctx, name, cause, b.Through)
 	if err != nil {
 		return Result{}, err
 	}
-	sagas = slices.DeleteFunc(sagas, func(s stuckSaga) bool { return cause != "" && s.cause != cause && s.plainCause != cause })
-	slices.Reverse(sagas)
 	retry := func(r *Result, checkpoint func()) error {
 		for i, s := range sagas {
 			if b.Most > 0 && r.Done == b.Most {
@@ -206,6 +205,9 @@ func (o *Operator) RetrySagas(ctx context.Context, name, cause string, b Bulk) (
 			err := s.refusal
 			if checkpoint(); err == nil && !b.DryRun {
 				err = o.retryWithCause(ctx, s)
+			}
+			if b.DryRun {
+				r.Through = s.run
 			}
 			if err := r.addSaga(s.id, err); err != nil {
 				return err
@@ -219,6 +221,16 @@ func (o *Operator) RetrySagas(ctx context.Context, name, cause string, b Bulk) (
 		return r, err
 	}
 	return o.audited(ctx, ActionRetrySagas, fmt.Sprintf("saga=%q cause=%q", name, cause), retry)
+}
+
+// sagasToRetry returns the sagas that RetrySagas selects, oldest first.
+func (o *Operator) sagasToRetry(ctx context.Context, name, cause, through string) ([]stuckSaga, error) {
+	sagas, err := o.stuckSagas(ctx, name, math.MaxInt)
+	slices.Reverse(sagas)
+	return slices.DeleteFunc(sagas, func(s stuckSaga) bool {
+		otherCause := cause != "" && s.cause != cause && s.plainCause != cause
+		return otherCause || through != "" && s.run > through
+	}), err
 }
 
 func (o *Operator) retryWithCause(ctx context.Context, stuck stuckSaga) error {

@@ -182,3 +182,15 @@ func TestSagaDefinitions(t *testing.T) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
 }
+
+func TestAConfirmedRetryLeavesNewerSagasAlone(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	d.putStuck(t, 2, "checkout", "a")
+	counted, err := d.RetrySagas(t.Context(), "", "", operator.Bulk{DryRun: true})
+	must(t, err)
+	d.putStuck(t, 2, "checkout", "b")
+	confirmed := operator.Bulk{Most: counted.Done, Through: counted.Through}
+	want(t, "the retry", 2, 0)(d.RetrySagas(t.Context(), "", "", confirmed))
+	want(t, "its repetition", 0, 0)(d.RetrySagas(t.Context(), "", "", confirmed))
+}

@@ -32,6 +32,7 @@ function localize(main) {
     e.textContent = "clock" in e.dataset ? localText(new Date(e.dateTime)).slice(11) : convert(e.textContent);
     if (e.title) e.title = convert(e.title);
   }
+  for (const e of main.querySelectorAll("[data-zone]")) e.textContent = zoneFormat.resolvedOptions().timeZone;
 }
 
 // inUse reports whether replacing the content would discard input or a selection.
@@ -66,12 +67,14 @@ async function fetchMain(search, signal, statuses = [200]) {
 
 async function keepFresh(main) {
   const stale = document.getElementById("stale");
+  const frozen = document.getElementById("frozen");
   while (Number(main.dataset.refreshSeconds) > 0) {
     await new Promise((resolve) => setTimeout(resolve, main.dataset.refreshSeconds * 1000));
     if (document.hidden) continue;
     try {
       const next = await fetchMain(location.search, AbortSignal.timeout(15000), [200, 404]);
-      if (!inUse(main)) replaceContent(main, next);
+      frozen.hidden = !inUse(main);
+      if (frozen.hidden) replaceContent(main, next);
       stale.hidden = true;
     } catch {
       stale.hidden = false;
@@ -155,7 +158,7 @@ function mergeCauses(main, next, link) {
 function showCounts(main, cards) {
   const finished = !main.querySelector("a[rel=next]");
   for (const card of cards) {
-    card.querySelector(".count").textContent = countOf(card) + (finished && !("more" in card.dataset) ? "" : "+");
+    card.querySelector(".count").textContent = countOf(card).toLocaleString("en") + (finished && !("more" in card.dataset) ? "" : "+");
   }
   if (!finished) return;
   main.querySelectorAll(".unfinished:not([data-more] *)").forEach((mark) => mark.remove());
@@ -165,8 +168,7 @@ function showCounts(main, cards) {
 addEventListener("DOMContentLoaded", () => {
   document.getElementById("theme").addEventListener("click", switchTheme);
   const main = document.querySelector("main");
-  document.getElementById("zone").textContent = zoneFormat.resolvedOptions().timeZone;
-  localize(main);
+  localize(document.body);
   keepFresh(main);
   if (main.querySelector("#scan")) scan(main, "a[data-continue]", replaceScanned);
   if (main.querySelector("#causes") && beginsAtNewest) scan(main, "a[rel=next]", mergeCauses);

@@ -98,8 +98,8 @@ func TestAnIncidentOnLargeTables(t *testing.T) { //nolint:paralleltest // severa
 	// How bad is it?
 	b.visit("")
 	b.see("#counted", "Counted")
-	b.see(".tiles .card", "Backlog12000,")
-	b.wantTexts(".tiles a strong", "0,12000")
+	b.see(".tiles .card", "Backlog12,000,")
+	b.wantTexts(".tiles a strong", "0,12,000")
 	b.MustSetViewport(375, 560, 1, false)
 	if right := b.MustEval(`() => document.querySelector(".queues a.alarm").getBoundingClientRect().right`).Num(); right > 350 {
 		t.Errorf("on a phone, the failures end at pixel %.0f", right)
@@ -109,13 +109,13 @@ func TestAnIncidentOnLargeTables(t *testing.T) { //nolint:paralleltest // severa
 	// What fails, and since when?
 	b.follow("nav a", "Failures")
 	b.awaitScan("done")
-	b.wantTexts("#causes .count", "3400,3100,2900,2600")
+	b.wantTexts("#causes .count", "3,400,3,100,2,900,2,600")
 	b.wantTexts("#causes > :last-child :is(h2, .oldest), .unfinished", "no such customer *,oldest 5 h ago")
 	b.inspect("incident-failures")
 
 	// Which handler has become slow, and how long will its backlog take?
 	b.follow("nav a", "Subscriptions")
-	b.see("[data-subscriber=mail]", "12000drains in about 30 min")
+	b.see("[data-subscriber=mail]", "12,000drains in about 30 min")
 	b.see("[data-subscriber=mail]", "800 ms")
 	b.inspect("incident-subscriptions")
 
@@ -128,7 +128,7 @@ func TestAnIncidentOnLargeTables(t *testing.T) { //nolint:paralleltest // severa
 	b.follow("nav a", "Failures")
 	b.follow("main a[href*=customer]", "Retry all")
 	b.awaitScan("done")
-	b.wantTexts("#count", "2600")
+	b.wantTexts("#count", "2,600")
 	b.follow("main button", "Confirm")
 	testwait.WhileProgressing(t, "the orders are charged", func() int { return int(b.charged.Load()) }, func() bool { return b.charged.Load() == 2600 })
 
@@ -162,7 +162,7 @@ func (in *incident) readDistinctFailures() {
 	in.visit("failures")
 	in.awaitScan("done")
 	in.wantTexts("#causes > :first-child h2", "violates fk_OrderItems")
-	const cardsAndSum = `() => { const counts = [...document.querySelectorAll(".count")]; return counts.length + " " + counts.reduce((sum, e) => sum + parseInt(e.textContent), 0) }`
+	const cardsAndSum = `() => { const counts = [...document.querySelectorAll(".count")]; return counts.length + " " + counts.reduce((sum, e) => sum + parseInt(e.textContent.replace(",", "")), 0) }`
 	if got := in.MustEval(cardsAndSum).Str(); got != "1001 9400" {
 		in.t.Errorf("the rows and their sum are %s, want 1001 and 9400", got)
 	}

@@ -131,8 +131,8 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 	for _, s := range steps {
 		result := s.planned
 		if s.planned.Done > 0 {
-			// Most keeps the change to the confirmed number, even if more match by now.
-			result, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, ConfirmReplay: true, Progress: progress})
+			// Most and Through keep the change to what was confirmed, even if more match by now.
+			result, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, Through: s.planned.Through, ConfirmReplay: true, Progress: progress})
 		}
 		if total.add(withPlannedRefusals(result, s.planned)); err != nil {
 			break

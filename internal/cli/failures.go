@@ -16,7 +16,7 @@ import (
 
 func (a *app) failuresCommand() *cobra.Command {
 	f := operator.Filter{States: []operator.State{operator.Failed}}
-	cmd := &cobra.Command{Use: "failures", Short: "Group failed messages by topic, group and cause", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "failures", Short: "Group failed messages by topic, subscription and cause", Args: cobra.NoArgs}
 	a.addFilterFlags(cmd, &f)
 	cmd.RunE = a.withServices(func(ctx context.Context, s *services, _ []string) error {
 		progress := a.scanProgress()
@@ -35,18 +35,18 @@ func (a *app) failuresCommand() *cobra.Command {
 			all.Parked = append(all.Parked, part.parked...)
 		}
 		defer a.noteNoMatch(f, len(all.Groups)+len(all.Parked))
-		t := table{{"SERVICE", "COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE", "LAST FAILED"}}
+		t := table{{"SERVICE", "COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE", "LAST FAILED", "SUBSCRIPTION"}}
 		for _, g := range all.Groups {
 			t.add(g.Newest.Service, operator.Amount{Count: g.Count, More: g.More}.String(), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause,
-				formatTime(g.LastFailed))
+				formatTime(g.LastFailed), g.Subscriber)
 		}
 		if all.Rest.Count > 0 {
-			t.add("", strconv.Itoa(all.Rest.Count), "", "", "", formatTime(all.Rest.Oldest), "", "(other causes; narrow the filter to see them)", "")
+			t.add("", strconv.Itoa(all.Rest.Count), "", "", "", formatTime(all.Rest.Oldest), "", "(other causes; narrow the filter to see them)", "", "")
 		}
 		for _, p := range all.Parked {
-			t.add(p.Service, strconv.Itoa(p.Count), "", "", p.Group, "", "", "(parked in the broker; see the service's own dashboard)", "")
+			t.add(p.Service, strconv.Itoa(p.Count), "", "", p.Group, "", "", "(parked in the broker; see the service's own dashboard)", "", "")
 		}
-		return a.print(all, t.withoutEmpty("SERVICE", "LAST FAILED"))
+		return a.print(all, t.withoutEmpty("SERVICE", "LAST FAILED", "SUBSCRIPTION"))
 	})
 	return cmd
 }

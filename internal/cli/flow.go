@@ -62,7 +62,14 @@ func (a *app) printStep(step *operator.Step, asked, indent string) {
 		if d.Stopped {
 			outcome += "; the group is not running"
 		}
-		a.linef("%s  → %s%s: %s", indent, strings.TrimPrefix(d.Service+"/", "/"), cmp.Or(d.Group, "(unknown group)"), outcome)
+		name := cmp.Or(d.Group, "(unknown group)")
+		if d.Subscriber != "" {
+			name += ", subscription " + d.Subscriber
+			if len(d.Caused) > 0 {
+				outcome += "; any subscription of this group may have published the following"
+			}
+		}
+		a.linef("%s  → %s%s: %s", indent, strings.TrimPrefix(d.Service+"/", "/"), name, outcome)
 		for _, effect := range d.Caused {
 			a.printStep(effect, asked, indent+"      ")
 		}

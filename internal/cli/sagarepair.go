@@ -89,7 +89,7 @@ func (a *app) retrySagas(ctx context.Context, db database, c *change, name, caus
 		}
 	}
 	progress := a.progress(0, func(done int) string { return fmt.Sprintf("%s %d of %d…", c.pastTense, done, planned.Done) })
-	result, err := db.RetrySagas(ctx, name, cause, operator.Bulk{Most: planned.Done, Progress: progress})
+	result, err := db.RetrySagas(ctx, name, cause, operator.Bulk{Most: planned.Done, Through: planned.Through, Progress: progress})
 	if err != nil && result.Done == 0 {
 		return err
 	}
