@@ -64,7 +64,7 @@ type Health struct {
 	Versions []VersionHealth `json:"versions,omitempty"`
 	// Sagas are those that this bus coordinates.
 	Sagas []SagaHealth `json:"sagas,omitempty"`
-	// Breakers are the circuit breakers of this bus. Each open one is also in Reasons.
+	// Breakers are the circuit breakers of this bus. Each open one is also in Reasons, or during a pause in Notes.
 	Breakers []BreakerHealth `json:"breakers,omitempty"`
 	// Subscriptions are those of this bus that Operator.PauseSubscription accepts.
 	Subscriptions []SubscriptionHealth `json:"subscriptions,omitempty"`

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/bench/internal/drain"
 	"github.com/capbus/gocap/bench/internal/incident"
 	"github.com/capbus/gocap/bench/internal/sagas"
+	"github.com/capbus/gocap/bench/internal/workers"
 )
 
 // subcommand is a benchmark. Each has its package under internal.
@@ -35,6 +36,7 @@ func subcommands() []subcommand {
 		{"rocketmq", "RocketMQ against a hand-written baseline", compare.RunRocketMQ},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 		{"standby", "what waiting for a synchronous standby before sending costs a backlog", drain.RunStandby},
+		{"workers", "a subscription whose workers an operator raises, against one that starts with them", workers.Run},
 	}
 }
 

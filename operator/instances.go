@@ -81,7 +81,8 @@ type SubscriptionState struct {
 	Workers int `json:"workers"`
 	// AdvisedWorkers is the number that a current backlog warning suggests for SetWorkers, or 0.
 	AdvisedWorkers int `json:"advised_workers,omitempty"`
-	// MaxBatches is how many workers can have a full batch at once, or 0 if the subscription has no batches.
+	// MaxBatches is the most workers for which the instance can keep a batch in memory. It starts no more for
+	// a WorkersChange. It is 0 if the subscription has no batches.
 	MaxBatches int `json:"max_batches,omitempty"`
 	// ChangedAt is when the instance last paused or resumed the subscription, or changed its workers.
 	ChangedAt time.Time `json:"changed_at,omitzero"`

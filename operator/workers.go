@@ -139,8 +139,8 @@ type Workers struct {
 	// Declared is the program's number in the newest instance, or 0 if no instance has the subscription.
 	Declared int            `json:"declared"`
 	Change   *WorkersChange `json:"change,omitempty"`
-	// Instances have the subscription. Applied of them run the number in Change, and Older of them run a
-	// release that ignores changes.
+	// Instances have the subscription. Applied of them run the number in Change, or MaxBatches if that is lower.
+	// Older of them run a release that ignores changes.
 	Instances int `json:"instances"`
 	Applied   int `json:"applied,omitempty"`
 	Older     int `json:"older,omitempty"`
@@ -170,7 +170,7 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 			w.Older++
 			continue
 		}
-		if w.Change != nil && w.Change.Workers == state.Workers {
+		if w.Change != nil && state.Workers == min(w.Change.Workers, cmp.Or(state.MaxBatches, MaxWorkers)) {
 			w.Applied++
 		}
 		w.Advised = max(w.Advised, state.AdvisedWorkers)

@@ -9,6 +9,7 @@ import (
 // inbox by subscription. Rows that match no subscription have an empty Subscriber.
 type SubscriptionInspector interface {
 	// CountBySubscription is Operator.Count for the inbox, but its lines have a Subscriber in place of a Topic.
+	// They should have NotDue and NextDueIn, without which all retries count for the time to drain.
 	CountBySubscription(ctx context.Context, q CountQuery) (Counts, error)
 
 	// WaitingBySubscription is Inspector.Waiting for the inbox, at the same cost, with an entry for

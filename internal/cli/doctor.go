@@ -295,7 +295,7 @@ func (d doctor) checkStats(stats operator.Stats) []finding {
 		}
 		findings = append(findings, d.checkBacklog("group "+g.Name, "--group "+name, g.Backlog, remedy)...)
 	}
-	return append(findings, checkSubscriptionPauses(stats)...)
+	return slices.Concat(findings, checkSubscriptionPauses(stats), checkWorkers(stats))
 }
 
 func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuckRemedy string) (findings []finding) {

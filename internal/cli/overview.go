@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -123,15 +124,16 @@ func (a *app) instancesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := table{{"INSTANCE", "VERSION", "STARTED", "GROUP", "TOPIC", "PAUSED"}}
+			t := table{{"INSTANCE", "VERSION", "STARTED", "GROUP", "TOPIC", "PAUSED", "SUBSCRIPTION", "WORKERS"}}
 			for _, in := range instances {
 				name := describeInstance(in)
 				if len(in.Subscriptions) == 0 {
-					t.add(name, in.Version, formatTime(in.StartedAt), "", "", "")
+					t.add(name, in.Version, formatTime(in.StartedAt), "", "", "", "", "")
 				}
 				for _, sub := range in.Subscriptions {
-					paused := slices.Contains(in.Paused, sub.Group) || slices.Contains(in.PausedSubscriptions, sub.ID())
-					t.add(name, in.Version, formatTime(in.StartedAt), sub.Group, sub.Topic, strconv.FormatBool(paused))
+					state, _ := in.State(sub.ID())
+					workers := cmp.Or(state.Workers, sub.Concurrency)
+					t.add(name, in.Version, formatTime(in.StartedAt), sub.Group, sub.Topic, strconv.FormatBool(in.HasPaused(sub.ID())), sub.Name, nonZero(workers))
 				}
 			}
 			if err := a.print(nonNil(instances), t); err != nil || a.json {
@@ -144,13 +146,13 @@ func (a *app) instancesCommand() *cobra.Command {
 
 // printRunning measures up to each instance's report, so that only its own clock counts.
 func (a *app) printRunning(instances []operator.Instance) error {
-	t := table{{"INSTANCE", "RUNNING FOR", "MESSAGE ID", "BOX", "TOPIC", "GROUP"}}
+	t := table{{"INSTANCE", "RUNNING FOR", "MESSAGE ID", "BOX", "TOPIC", "GROUP", "SUBSCRIPTION"}}
 	for _, in := range instances {
 		for _, r := range in.Running {
-			t.add(describeInstance(in), max(0, in.ReportedAt.Sub(r.Since)).Round(time.Second).String(), r.MessageID, r.Box, r.Topic, r.Group)
+			t.add(describeInstance(in), max(0, in.ReportedAt.Sub(r.Since)).Round(time.Second).String(), r.MessageID, r.Box, r.Topic, r.Group, r.Subscriber)
 		}
 		if more := in.RunningCount - len(in.Running); more > 0 {
-			t.add(describeInstance(in), "", fmt.Sprintf("(%d more)", more), "", "", "")
+			t.add(describeInstance(in), "", fmt.Sprintf("(%d more)", more), "", "", "", "")
 		}
 	}
 	if len(t) == 1 {

@@ -6,7 +6,10 @@ import (
 )
 
 func subscriptionsTable(all []serviceStats) table {
-	t := table{{"SERVICE", "GROUP", "SUBSCRIPTION", "BACKLOG", "FAILED", "ARRIVED/MIN", "HANDLED/MIN", "FAILED ATTEMPTS/MIN", "MEAN DURATION", "TIME TO DRAIN", "PAUSED"}}
+	t := table{{
+		"SERVICE", "GROUP", "SUBSCRIPTION", "BACKLOG", "FAILED", "ARRIVED/MIN", "HANDLED/MIN", "FAILED ATTEMPTS/MIN", "MEAN DURATION", "TIME TO DRAIN", "PAUSED",
+		"WORKERS", "NEXT RETRY", "OVERDUE", "LONGEST CALL",
+	}}
 	for _, stats := range all {
 		for _, s := range stats.Subscriptions {
 			var mean string
@@ -18,8 +21,9 @@ func subscriptionsTable(all []serviceStats) table {
 				drain = "growing"
 			}
 			t.add(stats.Service, s.Group, cmp.Or(s.Subscriber, "(none)"), s.Backlog.String(), s.Failed.String(),
-				s.FormatRate(s.Recent.Arrived), s.FormatRate(s.Recent.Succeeded), s.FormatRate(s.Recent.FailedAttempts), mean, drain, describePause(s.Pause))
+				s.FormatRate(s.Recent.Arrived), s.FormatRate(s.Recent.Succeeded), s.FormatRate(s.Recent.FailedAttempts), mean, drain, describePause(s.Pause),
+				describeWorkers(s.Workers), formatTime(s.NextRetry), formatDuration(s.Overdue.Truncate(time.Second)), formatDuration(s.LongestCallTime.Truncate(time.Second)))
 		}
 	}
-	return t.withoutEmpty("SERVICE", "PAUSED")
+	return t.withoutEmpty("SERVICE", "PAUSED", "NEXT RETRY", "OVERDUE", "LONGEST CALL")
 }

@@ -37,6 +37,11 @@ func (c *Consumer) SetOperatorPause(name string, paused bool) bool {
 	if changed && paused {
 		g.releaseQueued()
 	}
+	if g.isPaused() { // also without a change, because an attempt may have been under way
+		for _, rt := range g.routes {
+			rt.releaseRetries()
+		}
+	}
 	return changed
 }
 

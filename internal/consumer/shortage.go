@@ -104,7 +104,7 @@ func (rt *route) adviseWorkers(ctx context.Context, needed int, mean time.Durati
 	if rt.Ordered {
 		detail += " and the messages have that many keys"
 	}
-	if settable := min(needed, metadata.MaxWorkers); rt.scale.allowed.Load() && settable > rt.workers() {
+	if settable := min(needed, rt.maxWorkers(), metadata.MaxWorkers); rt.scale.allowed.Load() && settable > rt.workers() {
 		rt.scale.advice.Store(&workersAdvice{workers: settable, at: time.Now()})
 		detail += fmt.Sprintf("; `gocap workers %q %d --subscriber %q` or the dashboard adds workers without a deploy", rt.Group, settable, rt.Name)
 	}

@@ -22,14 +22,19 @@ func SetSubscriptionPause(c *Consumer, group, subscriber string, paused bool) (c
 	return changed
 }
 
-// releasePaused returns the waiting rows to the table. Failed rows no longer wait for a retry here, so they are no stall.
+// releasePaused returns the waiting rows to the table.
 func (rt *route) releasePaused() {
 	for _, r := range rt.pool.queue.EmptyLine(rt) {
 		rt.group.release(r)
 	}
+	rt.releaseRetries()
+	rt.group.wakeReceivers()
+}
+
+// releaseRetries is called during a pause. Failed rows then no longer wait for a retry here, so they are no stall.
+func (rt *route) releaseRetries() {
 	rt.running.Release()
 	rt.committing.Release()
-	rt.group.wakeReceivers()
 }
 
 func (rt *route) resume() {

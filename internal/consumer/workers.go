@@ -24,7 +24,7 @@ type workersAdvice struct {
 type Workers struct {
 	Declared, Current int
 	Advised           int // 0 without a backlog warning
-	MaxBatches        int // the full batches that fit into the group's window; 0 without batches
+	MaxBatches        int // see maxWorkers; 0 without batches
 }
 
 // WorkersOf describes one of Routes.
@@ -35,7 +35,7 @@ func WorkersOf(c *Consumer, group, subscriber string) Workers {
 		w.Advised = a.workers
 	}
 	if rt.batchSize() > 1 {
-		w.MaxBatches = rt.group.window / rt.batchSize()
+		w.MaxBatches = rt.maxWorkers()
 	}
 	return w
 }
@@ -48,6 +48,7 @@ func MaxTransactions(c *Consumer) int { return c.attempts.Slots.Pool().Size() }
 func SetWorkers(c *Consumer, group, subscriber string, workers int) (changed bool) {
 	rt := c.queues[queueKey{group, subscriber}]
 	rt.scale.allowed.Store(true)
+	workers = min(workers, rt.maxWorkers())
 	changed = rt.scale.workers.Swap(int64(workers)) != int64(workers)
 	if changed {
 		rt.scale.advice.Store(nil)
@@ -73,6 +74,12 @@ func (rt *route) declaredWorkers() int {
 		return rt.Concurrency
 	}
 	return rt.group.pool.size
+}
+
+// maxWorkers is the most workers for which the group's window has a batch each, and one to spare. With more,
+// package admission would take a slow subscription for a fast one, and let it keep the group from receiving.
+func (rt *route) maxWorkers() int {
+	return max(rt.declaredWorkers(), rt.group.window/rt.batchSize()-1)
 }
 
 func (p *pool) currentSize() int { return p.size + int(p.added.Load()) }

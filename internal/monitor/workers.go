@@ -22,7 +22,7 @@ func (r *Reporter) applyWorkers(ctx context.Context) error {
 	for _, s := range r.self.Subscriptions {
 		workers := 0
 		if i := slices.IndexFunc(changes, func(c operator.WorkersChange) bool { return c.SubscriptionID == s.ID() }); i >= 0 {
-			notes = append(notes, workersNote(changes[i], s))
+			notes = append(notes, r.workersNote(changes[i], s))
 			if changes[i].Check(s) == nil {
 				workers = changes[i].Workers
 			}
@@ -48,11 +48,13 @@ func (r *Reporter) setWorkers(ctx context.Context, s operator.Subscription, work
 	}
 }
 
-func workersNote(c operator.WorkersChange, s operator.Subscription) string {
+func (r *Reporter) workersNote(c operator.WorkersChange, s operator.Subscription) string {
 	note := fmt.Sprintf("the workers of subscription %s of group %s were changed from %d to %d by %s, until %s",
 		s.Name, s.Group, s.Concurrency, c.Workers, c.Actor, c.Until.Format(time.RFC3339))
 	if err := c.Check(s); err != nil {
 		note += ", but this instance ignores the change, because " + err.Error()
+	} else if most := consumer.WorkersOf(r.e.Consumer, s.Group, s.Name).MaxBatches; most > 0 && most < c.Workers {
+		note += fmt.Sprintf(", but only %d run, because this instance keeps no more batches in memory", most)
 	}
 	return note + "; `gocap workers --restore` or the dashboard ends the change"
 }

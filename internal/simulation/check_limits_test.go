@@ -17,7 +17,7 @@ func (w *world) checkLimits(s *subscription) {
 		if s.globalConcurrency > 0 && len(running) > s.globalConcurrency || s.sequential && len(running) > 1 && w.keptItsPlace(running) {
 			w.violate(limitExceeded, "%v: %d calls run at %v", s, len(running), c.start)
 		}
-		if local := filter(running, func(other *call) bool { return other.process == c.process }); len(local) > w.workersOf(s) {
+		if local := filter(running, func(other *call) bool { return other.process == c.process }); len(local) > w.workersAt(s, c.start) {
 			w.violate(limitExceeded, "%v: %d calls run on instance %d at %v", s, len(local), c.process.instance, c.start)
 		}
 	}

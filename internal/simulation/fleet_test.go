@@ -124,6 +124,7 @@ func (f *fleet) deploy(ctx context.Context, r rollout) {
 			f.stop(ctx, old)
 		}
 	}
+	f.setWorkers(ctx, r.workers)
 	time.Sleep(r.stay)
 }
 

@@ -59,6 +59,7 @@ type history struct {
 	disturbances  []*disturbance
 	lives         []*process     // those that have started
 	timerUpdates  []*timerUpdate // in the order of their locks
+	workersChange workersChange
 	ticksPaused   time.Duration
 	interruptions []interruption
 	processedKeys map[string]bool // of txTracker

@@ -86,9 +86,10 @@ func (p program) String() string {
 type rollout struct {
 	program   program
 	instances int
-	surge     bool          // an instance starts before its predecessor stops
-	pace      time.Duration // between starts and stops
-	stay      time.Duration // until the next rollout
+	surge     bool           // an instance starts before its predecessor stops
+	pace      time.Duration  // between starts and stops
+	stay      time.Duration  // until the next rollout
+	workers   map[string]int // that the operator sets after it, by subscription
 }
 
 // plan is a series of releases of one group, under steady traffic.
@@ -102,7 +103,7 @@ func (p *plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "  sequential: %t, sharded: %t\n", p.sequential, p.sharded)
 	for _, r := range p.rollouts {
-		fmt.Fprintf(&b, "  on %d (surge: %t, pace %v, for %v): %v\n", r.instances, r.surge, r.pace, r.stay, r.program)
+		fmt.Fprintf(&b, "  on %d (surge: %t, pace %v, for %v, workers %v): %v\n", r.instances, r.surge, r.pace, r.stay, r.workers, r.program)
 	}
 	return b.String()
 }
@@ -113,7 +114,7 @@ func drawPlan(seed uint64) *plan {
 	p.sequential = !p.sharded && d.percent(50)
 	deploy := func(next program, instances int) {
 		stay := d.upTo(oneOf(d, 10*time.Second, 40*time.Second, 150*time.Second))
-		p.rollouts = append(p.rollouts, rollout{next, instances, d.percent(50), d.upTo(8 * time.Second), stay})
+		p.rollouts = append(p.rollouts, rollout{program: next, instances: instances, surge: d.percent(50), pace: d.upTo(8 * time.Second), stay: stay})
 	}
 	current := program{}
 	latest := program{} // also has the handlers that are absent
@@ -148,6 +149,7 @@ func drawPlan(seed uint64) *plan {
 	}
 	deploy(current, planInstances)
 	p.drawLatestOnly(d)
+	p.drawWorkersChanges(d)
 	return p
 }
 

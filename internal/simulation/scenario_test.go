@@ -159,6 +159,7 @@ func drawScenario(seed uint64) *scenario {
 	sc.drawSharedOrders(d)
 	sc.drawLatestOnly(d)
 	sc.drawSubscriptionPause(d)
+	sc.drawWorkersChange(d)
 	return sc
 }
 

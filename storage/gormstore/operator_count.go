@@ -9,13 +9,14 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/control"
 )
 
 // counter sums up what is counted along the indexes.
 type counter struct {
 	version string
 	states  map[storage.State]*storage.StateCount
-	lines   map[storage.LineCount]int
+	lines   control.Lines
 	held    map[string]int
 
 	// unfinished has the rows of the indexes that have all unfinished ones. Unless one of those
@@ -44,7 +45,7 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, bySubscrib
 		if err != nil {
 			return err
 		}
-		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}, held: map[string]int{}, outOfTime: outOfTime, bySubscriber: bySubscriber}
+		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: control.Lines{}, held: map[string]int{}, outOfTime: outOfTime, bySubscriber: bySubscriber}
 		for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 			c.states[st] = &storage.StateCount{State: st}
 		}
@@ -118,11 +119,11 @@ func (c *counter) add(st storage.State, groups []countedGroup, limit int, more b
 		if g.line.State != st {
 			continue
 		}
-		if n.Rows += g.rows; st != storage.StateSucceeded {
-			c.lines[g.line] += g.rows
+		if n.Rows += g.line.Rows; st != storage.StateSucceeded {
+			c.lines.Add(g.line)
 		}
 		if g.held {
-			c.held[g.line.Group] += g.rows
+			c.held[g.line.Group] += g.line.Rows
 		}
 	}
 	n.More = n.More || more || n.Rows > limit
@@ -132,10 +133,9 @@ func (c *counter) add(st storage.State, groups []countedGroup, limit int, more b
 // countedGroup is a number of rows that are alike.
 type countedGroup struct {
 	version string
-	line    storage.LineCount // without Rows
+	line    storage.LineCount
 	keyed   bool
 	held    bool
-	rows    int
 }
 
 // countFirst groups up to limit+1 rows of an index, and reports whether it has more than limit.
@@ -144,27 +144,26 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 	err = s.operatorSQL(b).Count(ix, in, limit+1, bySubscriber).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var g countedGroup
 		var rec storage.Record
-		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.held, &g.rows)
+		var notDue int
+		var nextDueIn int64
+		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.held, &g.line.Rows, &notDue, &nextDueIn)
+		if bySubscriber {
+			g.line.NotDue = notDue
+			g.line.NextDueIn = dialect.Micros(nextDueIn)
+		}
 		if g.line.State = rec.State(); g.held {
 			g.line.State = storage.StateFailed
 		}
-		groups, examined = append(groups, g), examined+g.rows
+		groups, examined = append(groups, g), examined+g.line.Rows
 		return err
 	})
 	return groups, examined > limit, err
 }
 
 func (c *counter) counts() storage.Counts {
-	out := storage.Counts{Held: c.held}
+	out := storage.Counts{Held: c.held, Lines: c.lines.Sorted()}
 	for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 		out.States = append(out.States, *c.states[st])
 	}
-	for l, n := range c.lines {
-		l.Rows = n
-		out.Lines = append(out.Lines, l)
-	}
-	slices.SortFunc(out.Lines, func(a, b storage.LineCount) int {
-		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))
-	})
 	return out
 }

@@ -15,7 +15,8 @@ func (s *Store) CountBySubscription(ctx context.Context, q storage.CountQuery) (
 	q.Box = storage.Inbox
 	c, err := s.countLines(ctx, q, true)
 	for i, l := range c.Lines {
-		c.Lines[i] = storage.LineCount{State: l.State, Group: l.Group, Subscriber: l.Topic, Rows: l.Rows}
+		c.Lines[i].Subscriber = l.Topic
+		c.Lines[i].Topic = ""
 	}
 	return c, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/control"
 	"github.com/capbus/gocap/storage/internal/rowfilter"
 )
 
@@ -153,7 +154,7 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, lineOf fun
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := storage.Counts{Held: map[string]int{}}
-	lines := map[storage.LineCount]int{}
+	lines := control.Lines{}
 	for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 		n := storage.StateCount{State: st}
 		for _, r := range s.boxes(q.Box).rows {
@@ -171,17 +172,12 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, lineOf fun
 			if st != storage.StateSucceeded {
 				line := lineOf(r)
 				line.State = st
-				lines[line]++
+				line.Rows = 1
+				lines.Add(line)
 			}
 		}
 		c.States = append(c.States, n)
 	}
-	for l, n := range lines {
-		l.Rows = n
-		c.Lines = append(c.Lines, l)
-	}
-	slices.SortFunc(c.Lines, func(a, b storage.LineCount) int {
-		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))
-	})
+	c.Lines = lines.Sorted()
 	return c, nil
 }

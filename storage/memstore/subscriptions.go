@@ -12,7 +12,14 @@ var _ storage.SubscriptionInspector = (*Store)(nil)
 // CountBySubscription implements storage.SubscriptionInspector.
 func (s *Store) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	q.Box = storage.Inbox
-	return s.countLines(ctx, q, func(r *row) storage.LineCount { return storage.LineCount{Group: r.Group, Subscriber: r.Subscriber} })
+	return s.countLines(ctx, q, func(r *row) storage.LineCount {
+		line := storage.LineCount{Group: r.Group, Subscriber: r.Subscriber}
+		if dueIn := r.due - s.now(); dueIn > 0 {
+			line.NotDue = 1
+			line.NextDueIn = dueIn
+		}
+		return line
+	})
 }
 
 // WaitingBySubscription implements storage.SubscriptionInspector.

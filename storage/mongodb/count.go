@@ -26,6 +26,10 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field stri
 		if err != nil {
 			return c, err
 		}
+		now, err := s.now(ctx)
+		if err != nil {
+			return c, err
+		}
 		c.Held = map[string]int{}
 		for state := storage.StateScheduled; state <= storage.StateSucceeded; state++ {
 			if state == storage.StateSucceeded && q.SkipSucceeded {
@@ -36,7 +40,7 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field stri
 			if state != storage.StateScheduled && q.MostOthers > 0 {
 				most = min(most, q.MostOthers)
 			}
-			total, lines, err := b.countState(ctx, versions, state, field, most, c.Held)
+			total, lines, err := b.countState(ctx, versions, state, field, most, now, c.Held)
 			if err != nil {
 				return c, err
 			}
@@ -48,7 +52,7 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field stri
 
 // countState adds the held messages that it counts to held.
 func (b *box) countState(
-	ctx context.Context, versions []string, state storage.State, field string, most int, held map[string]int,
+	ctx context.Context, versions []string, state storage.State, field string, most int, now bson.DateTime, held map[string]int,
 ) (total storage.StateCount, lines []storage.LineCount, err error) {
 	total.State = state
 	filter, index := bson.M{"version": in(versions), "status": statusOf(state)}, indexStatus
@@ -67,19 +71,27 @@ func (b *box) countState(
 	type line struct {
 		storage.LineCount `bson:",inline"`
 
-		Unfinished int `bson:"unfinished"`
+		Unfinished int           `bson:"unfinished"`
+		Later      int           `bson:"later"`
+		NextDue    bson.DateTime `bson:"next"`
 	}
+	isLater := bson.M{"$gt": bson.A{"$due", now}}
 	found, err := aggregate[line](ctx, b.Collection, index, pipeline{
 		{"$match": filter},
 		{"$limit": most},
 		{"$group": bson.M{
 			"_id": bson.A{"$group", "$" + field}, "group": bson.M{"$first": "$group"}, field: bson.M{"$first": "$" + field},
 			"rows": bson.M{"$sum": 1}, "unfinished": bson.M{"$sum": cond("$expires", 0, 1)},
+			"later": bson.M{"$sum": cond(isLater, 1, 0)}, "next": bson.M{"$min": cond(isLater, "$due", nil)},
 		}},
 	})
 	for _, l := range found {
 		if l.State = state; state == storage.StateFailed && l.Unfinished > 0 {
 			held[l.Group] += l.Unfinished
+		}
+		if state == storage.StateRetrying && field == "subscriber" && l.Later > 0 {
+			l.NotDue = l.Later
+			l.NextDueIn = between(now, l.NextDue)
 		}
 		lines, total.Rows = append(lines, l.LineCount), total.Rows+l.Rows
 	}

@@ -38,6 +38,20 @@ func (s *service) resumeMail() {
 	pass(metadata.SyncInterval)
 }
 
+func (s *service) pauseShop() {
+	s.Helper()
+	_, err := s.operator.Pause(s.Context(), "shop", operator.PauseOptions{})
+	s.must(err)
+	pass(metadata.SyncInterval)
+}
+
+func (s *service) resumeShop() {
+	s.Helper()
+	_, err := s.operator.Resume(s.Context(), "shop")
+	s.must(err)
+	pass(metadata.SyncInterval)
+}
+
 // publishNumbers publishes the numbers below n with one key, and returns them.
 func (s *service) publishNumbers(bus *cap.Bus, n int) (texts []string) {
 	s.Helper()
@@ -183,4 +197,32 @@ func TestLongPauseLeavesItsBacklogToAllInstances(t *testing.T) {
 		}
 		s.wantCalls(&mail)
 	})
+}
+
+func TestOpenBreakerIsOnlyANoteDuringAPause(t *testing.T) {
+	t.Parallel()
+	for _, pause := range []func(*service){(*service).pauseMail, (*service).pauseShop} {
+		inService(t, func(s *service) {
+			const open = "the circuit breaker of subscription mail of group shop has been open"
+			bus := s.start(nil, inShop("mail", func(context.Context, string) error { return errIndex },
+				subscribe.RetryBackoff(func(int) time.Duration { return time.Hour }), subscribe.CircuitBreaker(subscribe.BreakerConfig{})))
+			s.publishNumbers(bus, 100)
+			pass(10 * time.Minute)
+			wantText(s, bus.Health(s.Context()).Reasons, open)
+			pause(s)
+			pass(15 * time.Second) // a stall outlasts its work by a quarter of the lease
+			wantText(s, bus.Health(s.Context()).Notes, open)
+			instances, err := s.operator.Instances(s.Context())
+			s.must(err)
+			if state, _ := instances[0].State(mailID()); state.BreakerOpen.IsZero() || state.BreakerError != errIndex.Error() || len(instances[0].Problems) > 0 {
+				t.Errorf("the instance reports %+v and %q", state, instances[0].Problems)
+			}
+			for range 2 {
+				if h := bus.Health(s.Context()); !h.OK {
+					t.Errorf("the reasons are %q", h.Reasons)
+				}
+				pass(10 * time.Minute)
+			}
+		})
+	}
 }

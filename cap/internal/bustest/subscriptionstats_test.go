@@ -137,3 +137,73 @@ func TestLongCallsThatEndTogetherHaveFiguresInEveryMinute(t *testing.T) {
 		pass(2 * duration)
 	})
 }
+
+func TestOnlyDueMessagesAreForecast(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		bus := s.start(func(o *cap.Options) { o.ImmediateRetries = -1 }, inShop("mail", func(ctx context.Context, text string) error {
+			if text == "failing" {
+				return errIndex
+			}
+			return takesASecond(ctx, text)
+		}, subscribe.Concurrency(1), subscribe.RetryBackoff(func(int) time.Duration { return 2 * time.Hour })))
+		for range 100 {
+			s.change(bus, "failing")
+		}
+		s.publishNumbers(bus, 200)
+		pass(140 * time.Second)
+		if mail := s.figures()[0]; mail.NotDue != 100 || mail.DrainTime.Round(10*time.Second) != time.Minute {
+			t.Errorf("%d of %s messages are not due, and the others drain in %s", mail.NotDue, mail.Backlog, mail.DrainTime)
+		}
+		pass(70 * time.Second)
+		if mail := s.figures()[0]; mail.DrainTime != 0 || mail.Growing || time.Until(mail.NextRetry).Round(time.Hour) != 2*time.Hour {
+			t.Errorf("the retries drain in %s, and begin at %s", mail.DrainTime, mail.NextRetry)
+		}
+	})
+}
+
+func TestNoForecastFromAMinuteWithAPauseOrOtherWorkers(t *testing.T) {
+	t.Parallel()
+	slowDown := func(s *service) { s.setMailWorkers(1, operator.WorkersOptions{}) }
+	for name, c := range map[string]struct{ begin, end func(*service) }{
+		"a pause":              {(*service).pauseMail, (*service).resumeMail},
+		"a pause of the group": {(*service).pauseShop, (*service).resumeShop},
+		"restored workers":     {slowDown, (*service).restoreMailWorkers},
+		"raised workers":       {slowDown, func(s *service) { s.setMailWorkers(3, operator.WorkersOptions{}) }},
+	} {
+		inService(t, func(s *service) {
+			bus := s.start(nil, inShop("mail", takesASecond, subscribe.Concurrency(2)))
+			c.begin(s)
+			pass(70 * time.Second)
+			s.publishNumbers(bus, 600)
+			pass(70 * time.Second)
+			c.end(s)
+			for range 9 {
+				pass(10 * time.Second)
+				if mail := s.figures()[0]; mail.Growing || mail.DrainTime != 0 {
+					t.Errorf("after %s, there is a forecast from %+v", name, mail.Recent)
+				}
+			}
+			pass(30 * time.Second)
+			if s.figures()[0].DrainTime == 0 {
+				t.Errorf("a full minute after %s, there is no forecast", name)
+			}
+		})
+	}
+}
+
+func TestFiguresShowAHandlerThatHangs(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		s.change(s.start(nil, inShop("charge", j.handle), inShop("mail", j.reindex)), "slow")
+		pass(40 * time.Second)
+		if charge := s.figures()[0]; charge.LongestCall != nil || charge.Overdue != 0 {
+			t.Errorf("charge has the call %+v, and is overdue by %s", charge.LongestCall, charge.Overdue)
+		}
+		if mail := s.figures()[1]; mail.LongestCall == nil || mail.LongestCallTime < 30*time.Second || mail.Overdue.Round(time.Second) != 40*time.Second {
+			t.Errorf("mail has a call of %s, and is overdue by %s", mail.LongestCallTime, mail.Overdue)
+		}
+		pass(time.Minute)
+	})
+}

@@ -65,6 +65,9 @@ func TestHealthReportsUnavailableBroker(t *testing.T) {
 		testrig.Elapse(5 * time.Second)
 		h := r.Health(t.Context())
 		testrig.WantHealth(t, "broker unavailable", h, false, true, true, "group test receives nothing since", "the broker has been unavailable since", "transport: ")
+		if in := descriptionOf(t, r); !in.BrokerDown.Equal(h.BrokerAway) || in.BrokerError == "" {
+			t.Errorf("the instance reports an outage since %s: %q", in.BrokerDown, in.BrokerError)
+		}
 		if g := h.Groups[0]; g.Failing.Sub(begun) > time.Second || g.LastError == "" || h.BrokerAway.Before(begun) || h.Unsent.Overdue < 5*time.Second || h.Unsent.Age < 5*time.Second {
 			t.Errorf("%+v", h)
 		}
@@ -94,6 +97,9 @@ func TestHealthNotesUnroutableTopics(t *testing.T) {
 			if !slices.Equal(h.Untaken, []string{"late", "never"}) || len(h.Notes) != 2 || !strings.Contains(h.Notes[0], "late") {
 				t.Errorf("after %s: %q, notes %q", wait, h.Untaken, h.Notes)
 			}
+		}
+		if topics := descriptionOf(t, r).Unroutable; !slices.Equal(topics, []string{"late", "never"}) {
+			t.Errorf("the instance reports %q", topics)
 		}
 		testrig.Running(t, cap.Options{Transport: queue}, subscribe.To("late", func(context.Context, string) error { return nil }, subscribe.Group("other")))
 		testrig.Elapse(6 * time.Minute)

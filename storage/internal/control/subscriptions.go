@@ -2,6 +2,7 @@ package control
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -32,4 +33,28 @@ func BySubscription(rows []FirstRow) (list []storage.SubscriptionWaiting) {
 		list = append(list, w)
 	}
 	return list
+}
+
+// Lines sums the counts of equal lines.
+type Lines map[storage.LineCount]storage.LineCount
+
+// Add adds the counts of a line.
+func (all Lines) Add(l storage.LineCount) {
+	key := storage.LineCount{State: l.State, Group: l.Group, Topic: l.Topic, Subscriber: l.Subscriber}
+	sum := cmp.Or(all[key], key)
+	sum.Rows += l.Rows
+	if l.State == storage.StateRetrying && l.NotDue > 0 {
+		if sum.NotDue == 0 || l.NextDueIn < sum.NextDueIn {
+			sum.NextDueIn = l.NextDueIn
+		}
+		sum.NotDue += l.NotDue
+	}
+	all[key] = sum
+}
+
+// Sorted returns the sums in the order of storage.Counts.
+func (all Lines) Sorted() []storage.LineCount {
+	return slices.SortedFunc(maps.Values(all), func(a, b storage.LineCount) int {
+		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))
+	})
 }

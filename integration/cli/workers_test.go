@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func TestWorkersAreChangedAndRestored(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"sqlite", "postgres", "mariadb", "mongodb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			handle := func(context.Context, string) error { return nil }
+			s := startService(t, kind, newQueue(), harness.Subscribe("placed", handle, subscribe.Name("mail"), subscribe.Concurrency(2)),
+				harness.Subscribe("placed", handle, subscribe.Name("charge"), subscribe.Concurrency(1)))
+			for _, args := range []string{"", "0", "257", "many", "4 --restore", "--restore --for 1h", "4 --for 0", "4 --for -1h"} {
+				s.run(cli.ExitUsage, "workers g --subscriber mail "+args)
+			}
+			s.run(cli.ExitUsage, "workers g 4").has("--subscriber")
+			s.run(cli.ExitNotFound, "workers g 4 --subscriber male").has(`"mail"`)
+			s.run(cli.ExitProblems, "workers g 4 --subscriber charge").has("one worker", "--force")
+			s.run(0, "workers g 4 --subscriber charge --force")
+			s.run(0, "workers g 256 --subscriber mail --for 3h --reason sale").has("256 workers in each instance for 3h")
+			s.bus.Wake()
+			s.waitFor("instances", "g placed false mail 256")
+			s.run(0, "instances").has("g placed false charge 4")
+			s.run(0, "stats --subscriptions").has("256 instead of 2 (on 1 of 1 instance)")
+			s.try("doctor").has("256 instead of 2", "by alice (sale)", "gocap workers g --subscriber mail --restore")
+			s.run(0, "workers g --subscriber mail --restore")
+			s.run(cli.ExitNotFound, "workers g --subscriber mail --restore")
+			s.run(0, "audit mail").has("set-workers", "restore-workers", "workers=256", "sale")
+		})
+	}
+}
+
+func TestStatsTellDueRetriesFromLaterOnes(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"sqlite", "postgres", "mariadb", "mongodb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			fail := func(context.Context, string) error { return errors.New("the partner is down") }
+			s := startService(t, kind, newQueue(), harness.Subscribe("placed", fail, subscribe.FailedRetryCount(50),
+				subscribe.RetryBackoff(func(int) time.Duration { return 2 * time.Hour })))
+			figures := func() operator.SubscriptionStats {
+				type stats struct{ Subscriptions []operator.SubscriptionStats }
+				return decode[stats](s.run(0, "stats --subscriptions --json")).Subscriptions[0]
+			}
+			first := s.publish("placed", "1")
+			s.publish("placed", "2")
+			s.publish("placed", "3")
+			testwait.Eventually(t, "all messages wait for a retry", func() bool { return figures().NotDue == 3 })
+			s.run(0, "pause g --subscriber placed")
+			s.bus.Wake()
+			s.waitFor("instances", "g placed true")
+			s.run(0, "run-now", first)
+			testwait.Eventually(t, "one retry is overdue", func() bool { return figures().Overdue > 0 })
+			if f := figures(); f.Backlog.Count != 3 || f.NotDue != 2 || time.Until(f.NextRetry).Round(time.Hour) != 2*time.Hour {
+				t.Errorf("%d of %s messages wait until %s", f.NotDue, f.Backlog, f.NextRetry)
+			}
+			s.run(0, "stats --subscriptions").has("NEXT RETRY")
+		})
+	}
+}
