@@ -92,7 +92,9 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/rate limit", 3, deployOn(database), testRateLimit)
 				bothWays(database+"/global concurrency", 3, deployOn(database), testGlobalConcurrency)
 				bothWays(database+"/signals", 3, deployOn(database), testSignals)
-				run(database+"/changed workers", 9, deployOn(database), testChangedWorkers)
+				if r.format == 9 { // later releases apply the change
+					run(database+"/changed workers", 9, deployOn(database), testChangedWorkers)
+				}
 			}
 			run("postgres/encryption rollout", 4, deployOn("postgres"), testEncryptionRollout)
 			if r.format < 5 {
