@@ -43,6 +43,8 @@ type generator struct {
 	// mayFail is set once the program has a rollback over other code's write, or goroutines that run beside
 	// a transaction of their parent. Only then does the manual allow a failure.
 	mayFail bool
+	// sequential limits call to steps that succeed, and whose statements have a fixed order.
+	sequential bool
 }
 
 func sequence(steps ...step) step {
@@ -106,7 +108,7 @@ func (g *generator) call() step {
 	case 2:
 		return g.read()
 	case 3:
-		if !g.site.is("sqlite") { // there an interrupted read can leave the plain pool's connection with a lock
+		if !g.sequential && !g.site.is("sqlite") { // on SQLite, an interrupted read can leave the plain pool's connection with a lock
 			return g.cancelledRead()
 		}
 	}
@@ -133,6 +135,9 @@ func (g *generator) inTransaction(account int, commits bool) step {
 	case 4:
 		return g.otherRepository(commits)
 	case 5:
+		if g.sequential {
+			break
+		}
 		return goroutines(g.several(2, func() step { return g.otherRepository(commits) }), sequence())
 	case 6:
 		return inWorker(lookUp)
@@ -143,7 +148,7 @@ func (g *generator) inTransaction(account int, commits bool) step {
 // otherRepository draws a call on the pool from within a transaction.
 func (g *generator) otherRepository(commits bool) step {
 	call := g.read()
-	if !g.site.is("sqlite") && (commits || g.IntN(10) == 0) { // SQLite has one writer
+	if !g.site.is("sqlite") && (commits || !g.sequential && g.IntN(10) == 0) { // SQLite has one writer
 		g.mayFail = g.mayFail || !commits
 		call = []step{g.insert(), g.transaction(0, g.insert())}[g.IntN(2)]
 	}

@@ -23,7 +23,7 @@ func TestRoundTripsOfABatchOfSagaReplies(t *testing.T) {
 	keys, err := encryption.NewKeyRing("k", map[string][]byte{"k": []byte("0123456789abcdefghijklmnopqrstuv")})
 	harness.Must(t, err)
 	for kind, want := range map[string]string{
-		"postgres":      "BEGIN | SELECT {n} | UPDATE {n} | INSERT 0 {n} | INSERT 0 {n} | COMMIT",
+		"postgres":      "BEGIN, SELECT {n} | UPDATE {n} | INSERT 0 {n} | INSERT 0 {n} | COMMIT",
 		"mariadb":       "SET | START | SELECT | UPDATE {n} | INSERT {2n} | INSERT {n} | COMMIT", // an upsert counts each row twice
 		harness.MongoDB: "startTransaction, update {n} | find | update {n} | update {n} | insert {n} | commitTransaction",
 	} {

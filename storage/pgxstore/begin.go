@@ -85,6 +85,14 @@ func (t *transaction) failBegin(ctx context.Context, err error, mayBeStale bool)
 	return err
 }
 
+// BeginError implements nativetx.Tx. Only failBegin ends a transaction with a conflict.
+func (t *transaction) BeginError() error {
+	if why := t.ended.Load(); why != nil && errors.Is(*why, storage.ErrConflict) {
+		return *why
+	}
+	return nil
+}
+
 // isConnectionError tells an error of the server or the network from an argument that cannot be encoded.
 func isConnectionError(err error) bool {
 	var refused *pgconn.PgError

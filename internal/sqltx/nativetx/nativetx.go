@@ -67,6 +67,8 @@ type Tx interface {
 
 	// Value returns the handle for application code.
 	Value() any
+	// BeginError is ahead.Beginner's.
+	BeginError() error
 	// OnEnd and TxValues are storage.EndNotifier's.
 	OnEnd(f func(committed bool))
 	TxValues() *sync.Map

@@ -1,0 +1,152 @@
+package repositories
+
+import (
+	"context"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/pgxstore"
+	"github.com/capbus/gocap/storage/postgres"
+)
+
+// wiretap observes the PostgreSQL connections of a site, and can break them.
+type wiretap struct {
+	onBegin     atomic.Pointer[func(*tappedConn)] // called once, before the next BEGIN of a handler of the topic "serializable"
+	onStatement atomic.Pointer[func(text string)] // called for each statement that the server logs
+
+	mu           sync.Mutex
+	writes       []string
+	transactions []*[]string // the statements that the server has logged
+}
+
+// openTapped opens the store for a kind that consists of "tapped", a query mode of pgx, and options. The mode
+// "prepared" is gorm's PrepareStmt, and "pgx" is pgxstore. The options are "pooled", "logged" and "unpipelined".
+func openTapped(t *testing.T, kind string, tap *wiretap) *gormstore.Store {
+	t.Helper()
+	words := strings.Fields(kind)
+	dsn := harness.NewPostgres(t)
+	if slices.Contains(words, "pooled") {
+		u, err := url.Parse(dsn)
+		harness.Must(t, err)
+		u.Host = testenv.StartPgBouncer(t, dsn).Addr
+		dsn = u.String()
+	}
+	if slices.Contains(words, "logged") {
+		dsn = harness.WithSetting(t, dsn, "options", "-c log_statement=all -c client_min_messages=log -c log_min_messages=fatal -c deadlock_timeout=10")
+	}
+	cfg := postgres.Config{MaxConns: 8, GORM: harness.QuietGORM(), BeforeConnect: func(_ context.Context, c *pgx.ConnConfig) error {
+		c.AfterNetConnect = tap.wrap
+		c.OnNotice = tap.newLogReader()
+		if slices.Contains(words, "unpipelined") {
+			c.BuildFrontend = pgproto3.NewFrontend
+		}
+		return nil
+	}}
+	switch mode := words[1]; mode {
+	case "pgx":
+		return openTappedPgx(t, dsn, tap)
+	case "prepared":
+		cfg.GORM.PrepareStmt = true
+	default:
+		dsn = harness.WithSetting(t, dsn, "default_query_exec_mode", mode)
+	}
+	store, err := postgres.Open(dsn, cfg)
+	harness.Must(t, err)
+	return store
+}
+
+func openTappedPgx(t *testing.T, dsn string, tap *wiretap) *gormstore.Store {
+	t.Helper()
+	cfg, err := pgxpool.ParseConfig(dsn)
+	harness.Must(t, err)
+	cfg.ConnConfig.AfterNetConnect = tap.wrap
+	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
+	harness.Must(t, err)
+	t.Cleanup(pool.Close)
+	return pgxstore.New(pool, pgxstore.Config{})
+}
+
+// sentTogether reports whether one write has contained all the words.
+func (w *wiretap) sentTogether(words ...string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.writes, func(write string) bool {
+		return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(write, word) })
+	})
+}
+
+// newLogReader returns the receiver of one connection's log entries, such as "execute name: SELECT 1".
+func (w *wiretap) newLogReader() pgconn.NoticeHandler {
+	var open *[]string
+	return func(_ *pgconn.PgConn, entry *pgconn.Notice) {
+		_, text, _ := strings.Cut(entry.Message, ": ")
+		if f := w.onStatement.Load(); f != nil {
+			(*f)(text)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if strings.HasPrefix(text, "begin") {
+			open = new([]string)
+			w.transactions = append(w.transactions, open)
+		}
+		if open != nil {
+			*open = append(*open, text)
+		}
+		if text == "commit" || text == "rollback" {
+			open = nil
+		}
+	}
+}
+
+// takeStatements empties the log, and returns the statements of the transactions in which a word occurs.
+func (w *wiretap) takeStatements(word string) (statements []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, tx := range w.transactions {
+		if strings.Contains(strings.Join(*tx, "\n"), word) {
+			statements = append(statements, *tx...)
+		}
+	}
+	w.transactions = nil
+	return statements
+}
+
+func (w *wiretap) wrap(_ context.Context, _ *pgconn.Config, c net.Conn) (net.Conn, error) {
+	return &tappedConn{Conn: c, tap: w}, nil
+}
+
+type tappedConn struct {
+	net.Conn
+
+	tap    *wiretap
+	silent atomic.Bool // writes are discarded
+}
+
+func (c *tappedConn) Write(p []byte) (int, error) {
+	text := string(p)
+	c.tap.mu.Lock()
+	c.tap.writes = append(c.tap.writes, text)
+	c.tap.mu.Unlock()
+	if strings.Contains(text, "begin isolation level serializable") {
+		if f := c.tap.onBegin.Swap(nil); f != nil {
+			(*f)(c)
+		}
+	}
+	if c.silent.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}

@@ -1,0 +1,104 @@
+package pgahead
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+)
+
+// The formats are described at https://www.postgresql.org/docs/current/protocol-message-formats.html.
+
+// headerSize is the size of a message's type and length.
+const headerSize = 5
+
+// These are types of the client's messages.
+const (
+	typeQuery = 'Q'
+	typeParse = 'P'
+	typeSync  = 'S'
+)
+
+// These are types of the server's messages.
+const (
+	typeParseComplete   = '1'
+	typeBindComplete    = '2'
+	typeNoData          = 'n'
+	typeRowDescription  = 'T'
+	typeCommandComplete = 'C'
+	typeError           = 'E'
+	typeReadyForQuery   = 'Z'
+	typeNotice          = 'N'
+	typeParameterStatus = 'S'
+	typeNotification    = 'A'
+)
+
+// These are the transaction states in ReadyForQuery.
+const (
+	statusIdle    = 'I'
+	statusInTx    = 'T'
+	statusAborted = 'E'
+)
+
+const (
+	// successReply is a CommandComplete without a tag, and a ReadyForQuery in a transaction.
+	successReply = "C\x00\x00\x00\x05\x00" + "Z\x00\x00\x00\x05T"
+	// bindExecuteFlush runs the unnamed statement without parameters, and asks for the reply.
+	bindExecuteFlush = "B\x00\x00\x00\x0c\x00\x00\x00\x00\x00\x00\x00\x00" + "E\x00\x00\x00\x09\x00\x00\x00\x00\x00" + "H\x00\x00\x00\x04"
+	// commitRequest is how pgx commits.
+	commitRequest = "Q\x00\x00\x00\x0bcommit\x00"
+)
+
+// messageSize returns the size of the message whose header is at the start of p.
+func messageSize(p []byte) int64 { return 1 + int64(binary.BigEndian.Uint32(p[1:])) }
+
+// appendTypes appends the type of each message in p. It returns nil unless p consists of whole messages.
+func appendTypes(types, p []byte) []byte {
+	for len(p) > 0 {
+		if len(p) < headerSize || messageSize(p) < headerSize || messageSize(p) > int64(len(p)) {
+			return nil
+		}
+		types = append(types, p[0])
+		p = p[messageSize(p):]
+	}
+	return types
+}
+
+// isQuery reports whether p is a single Query with a text, into which pgx may have inserted the arguments.
+func isQuery(p []byte, text string) bool {
+	if len(p) <= headerSize || p[0] != typeQuery || messageSize(p) != int64(len(p)) {
+		return false
+	}
+	sent := p[headerSize : len(p)-1]
+	start, _, hasArguments := strings.Cut(text, "$")
+	if hasArguments {
+		sent = sent[:min(len(start), len(sent))]
+	}
+	return string(sent) == start
+}
+
+// isExecution reports whether p runs a single statement in the extended protocol.
+func isExecution(p []byte) bool {
+	switch string(appendTypes(make([]byte, 0, 8), p)) {
+	case "BES", "BDES", "PBES", "PBDES": // Parse, Bind, Describe, Execute, Sync
+		return true
+	}
+	return false
+}
+
+// isSkippedAfterError reports whether the server runs nothing of p after an error in the extended protocol.
+// It skips all messages up to the next Sync.
+func isSkippedAfterError(p []byte) bool {
+	types := appendTypes(make([]byte, 0, 8), p)
+	return len(types) > 0 && !slices.Contains(types[:len(types)-1], typeSync)
+}
+
+// appendUnsynced appends a Query message in the extended protocol, with a Flush in place of the Sync.
+func appendUnsynced(to, query []byte) []byte {
+	const added = 3 // the statement's empty name, and its number of parameters
+	to = append(to, typeParse)
+	to = binary.BigEndian.AppendUint32(to, binary.BigEndian.Uint32(query[1:])+added)
+	to = append(to, 0)
+	to = append(to, query[headerSize:]...)
+	to = append(to, 0, 0)
+	return append(to, bindExecuteFlush...)
+}
