@@ -12,12 +12,13 @@ func RunFigures(ctx context.Context, args []string) error {
 	return Run(ctx, append([]string{"-stages=figures", "-runs=5", "-budget=24h"}, args...))
 }
 
-// readmeFigures shortens other stages, so that five runs of all of them fit into about seven minutes on two cores.
+// readmeFigures shortens other stages, so that five runs of all of them fit into about eight minutes on two cores.
 func readmeFigures(o options) []scenario {
 	return []scenario{
 		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap"),
 		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap"),
 		readmeService(o)[0].sized(2500),
+		oneRow(o)[0].sized(200),
 		transaction(o)[0].sized(3000).only("by hand, pipelined", "gocap on pgx", "gocap"),
 		batches(o)[0].sized(12_000).only(raw, "gocap", "gocap, shared transaction"),
 		relayRabbit(o)[0].sized(12_000),

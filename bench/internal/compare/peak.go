@@ -66,7 +66,7 @@ func (l load) setup(started bool) setup {
 			options = append(options, subscribe.Concurrency(l.workers))
 		}
 		opts := busOptions(store, s.rabbit(), subscribe.To(topic, func(ctx context.Context, n int64) error {
-			if err := book(ctx, db, n); err != nil {
+			if err := s.book(ctx, db, n); err != nil {
 				return err
 			}
 			if l.backlog > 0 {
