@@ -66,10 +66,12 @@ func (c *tripCounter) relay(client net.Conn, target string) {
 			return
 		}
 		trips++
-		switch request := bytes.ToLower(buf[:n]); {
-		case bytes.Contains(request, []byte("begin")), bytes.Contains(request, []byte("set transaction isolation")):
+		request := bytes.ToLower(buf[:n]) // it may have several statements
+		if bytes.Contains(request, []byte("begin")) || bytes.Contains(request, []byte("set transaction isolation")) {
 			trips = 1
 			inHandler = false
+		}
+		switch {
 		case bytes.Contains(request, []byte("marked update")):
 			inHandler = true
 		case inHandler && bytes.Contains(request, []byte("commit")):
@@ -93,7 +95,7 @@ func (c *tripCounter) note(trips int) {
 // The handler makes an update and an insert, each in gorm's default transaction.
 func TestRoundTripsOfAHandler(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"postgres": 7, "mariadb": 8} {
+	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var counter tripCounter
