@@ -74,6 +74,10 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 		result, err = op.PauseSubscription(ctx, r.subscription(), operator.PauseOptions{Reason: r.Form.Get("reason")})
 	case a == operator.ActionResumeSubscription:
 		result, err = op.ResumeSubscription(ctx, r.subscription())
+	case a == operator.ActionSetWorkers:
+		result, err = r.setWorkers(ctx, op)
+	case a == operator.ActionRestoreWorkers:
+		result, err = op.RestoreWorkers(ctx, r.subscription())
 	case a == operator.ActionEdit:
 		result, err = d.applyEdit(ctx, r, op)
 		next = r.link("message", "box", operator.Received.String(), "id", id)

@@ -37,6 +37,9 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.action() == operator.ActionPauseSubscription {
 		return d.confirmPause(ctx, r)
 	}
+	if r.action() == operator.ActionSetWorkers {
+		return d.confirmWorkers(ctx, r)
+	}
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}

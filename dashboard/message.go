@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -51,7 +52,7 @@ type messagePage struct {
 	Message        content
 	Editable       bool
 	Attempts       []operator.Attempt
-	Running        *runningRow
+	Waiting        []operator.WaitReason
 	Flow           *flowNode // nil if the message has just been deleted
 	PartialFlow    bool
 	Related        table // without the messages of the flow
@@ -67,6 +68,9 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	}
 	p := messagePage{Message: d.content(ctx, r, m)}
 	p.Editable = d.checkEditable(p.Message) == nil
+	if p.Waiting, err = d.whyWaiting(ctx, r, m); err != nil {
+		return err
+	}
 	var related operator.Found
 	var relatedErr error
 	var reading sync.WaitGroup
@@ -84,17 +88,21 @@ func (p *messagePage) addAttempts(ctx context.Context, op *operator.Operator) (e
 	if p.Attempts, err = op.Attempts(ctx, p.Message.Message); err != nil && !errors.Is(err, operator.ErrNoMetadata) {
 		return err
 	}
-	if !p.Message.OwnerLiving {
-		return nil
+	return nil
+}
+
+// whyWaiting has the backlog counted only for a message that may wait in it.
+func (d *Dashboard) whyWaiting(ctx context.Context, r *request, m *operator.Message) ([]operator.WaitReason, error) {
+	if !m.ExpiresAt.IsZero() {
+		return nil, nil
 	}
-	instances, err := op.Instances(ctx)
-	for _, row := range runningRows(op.Service(), instances) {
-		// A report is up to five seconds old, so its attempt may have ended.
-		if row.ID == p.Message.ID && row.Since.After(p.Message.FailedAt) && p.Message.SucceededAt.IsZero() {
-			p.Running = &row
-		}
+	op := r.service.op
+	if !m.Held && time.Until(m.DueAt) <= 0 {
+		census, _ := d.census(ctx, r, r.service)
+		op = op.WithCensus(census)
 	}
-	return err
+	box, _ := parseBox(m.Box) // a stored message has a valid one
+	return op.WhyWaiting(ctx, box, m.ID)
 }
 
 func (p *messagePage) addFlow(ctx context.Context, r *request) error {

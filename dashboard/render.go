@@ -143,7 +143,8 @@ func (d *Dashboard) renderError(ctx context.Context, r *request, err error) {
 		e = &statusError{http.StatusNotFound, fmt.Sprintf("no message has the id %.255q", r.Form.Get("id"))}
 	case errors.Is(err, operator.ErrUnknownGroup), errors.Is(err, sagastate.ErrNotFound), errors.Is(err, operator.ErrUnknownSchedule), errors.Is(err, operator.ErrUnknownSubscription):
 		e.Status = http.StatusNotFound
-	case errors.Is(err, operator.ErrScheduleEnded), errors.Is(err, operator.ErrNotPausable), errors.Is(err, operator.ErrOlderInstance):
+	case errors.Is(err, operator.ErrScheduleEnded), errors.Is(err, operator.ErrNotPausable), errors.Is(err, operator.ErrOlderInstance),
+		errors.Is(err, operator.ErrFixedWorkers), errors.Is(err, operator.ErrSingleWorker):
 		e.Status = http.StatusConflict
 	case errors.Is(err, operator.ErrInvalid), errors.Is(err, operator.ErrNotConfirmed):
 		e.Status = http.StatusBadRequest

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -30,6 +31,9 @@ type subscriptionRow struct {
 	Instances, Paused int
 	OlderInstance     bool
 }
+
+// Notable reports whether a call or a wait is long enough to be shown.
+func (*subscriptionRow) Notable(d time.Duration) bool { return d >= 5*time.Second }
 
 func (d *Dashboard) subscriptions(ctx context.Context, r *request) error {
 	op, _ := r.service.scanner(ctx, r)

@@ -85,8 +85,9 @@ func stateNote(m *operator.Message) string {
 type fullMessage struct {
 	*operator.Message
 
-	BodyJSON     json.RawMessage    `json:"body_json,omitempty"`
-	LastAttempts []operator.Attempt `json:"last_attempts,omitempty"` // only in show
+	BodyJSON     json.RawMessage       `json:"body_json,omitempty"`
+	LastAttempts []operator.Attempt    `json:"last_attempts,omitempty"` // only in show
+	Waiting      []operator.WaitReason `json:"waiting,omitempty"`       // only in show
 }
 
 func withBodyJSON(m *operator.Message) fullMessage {
@@ -122,8 +123,8 @@ func (a *app) exportCommand() *cobra.Command {
 
 func (a *app) showCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "show ID", Short: "Show a message's content and its state in each group", Args: cobra.ExactArgs(1),
-		Long:              "Show a message's content and its state in each group. ID is the msg_id of the logs, or a row id.",
+		Use: "show ID", Short: "Show a message's content, its state in each group, and why it waits", Args: cobra.ExactArgs(1),
+		Long:              "Show a message's content, its state in each group, and why it waits. ID is the msg_id of the logs, or a row id.",
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: a.withServices(func(ctx context.Context, s *services, args []string) error {
 			parts, err := readEach(ctx, s, func(ctx context.Context, db database) ([]fullMessage, error) { return db.readAll(ctx, args[0]) })
@@ -139,6 +140,7 @@ func (a *app) showCommand() *cobra.Command {
 			}
 			for i, m := range rows {
 				a.printState(m.Message)
+				a.printWaiting(m)
 				a.printAttempts(m)
 				if !m.Erased && (i+1 == len(rows) || !bytes.Equal(m.Body, rows[i+1].Body) || !maps.Equal(m.Headers, rows[i+1].Headers)) {
 					a.printContent(m.Message) // once for the rows that share it
@@ -149,7 +151,7 @@ func (a *app) showCommand() *cobra.Command {
 	}
 }
 
-// readAll returns the rows of an id with their content and attempts.
+// readAll returns the rows of an id with their content, attempts and reasons for waiting.
 func (db database) readAll(ctx context.Context, id string) ([]fullMessage, error) {
 	rows, err := db.find(ctx, id)
 	if err != nil {
@@ -165,7 +167,7 @@ func (db database) readAll(ctx context.Context, id string) ([]fullMessage, error
 			return nil, err
 		}
 	}
-	return full, nil
+	return full, db.addWaiting(ctx, full)
 }
 
 func (a *app) printAttempts(m fullMessage) {

@@ -199,10 +199,11 @@ func TestALargeBacklogIsListedWithoutTheHistory(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	rec, pool, s := recorded(t)
-	_, err := pool.ExecContext(t.Context(), `INSERT INTO cap_published (id, version, name, ordering_key, status, due_at, expires_at, added_at, updated_at, headers, body)
+	const fill = `INSERT INTO cap_published (id, version, name, ordering_key, status, due_at, expires_at, added_at, updated_at, headers, body)
 		WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)
 		SELECT randomblob(16), 'v1', CAST(i AS TEXT), iif(i % 2, NULL, x'6b'), iif(waits, 0, 2), iif(waits, 1, NULL), iif(waits, NULL, 9e18), 1, 1, x'', x''
-		FROM (SELECT i, `+sqltest.InBacklog+` AS waits FROM n)`, sqltest.BacklogRows)
+		FROM (SELECT i, ` + sqltest.InBacklog + ` AS waits FROM n)`
+	_, err := pool.ExecContext(t.Context(), fill, sqltest.BacklogRows)
 	must(t, err)
 	sqltest.ListsLargeBacklog(t, s)
 	checkOperatorPlans(t, pool, rec.Take())

@@ -1,0 +1,62 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+)
+
+type workersPage struct {
+	operator.SubscriptionID
+	operator.Workers
+
+	Offered, Max int
+	NeedsForce   bool // to raise the number
+}
+
+// confirmWorkers shows the form that changes the workers of a subscription.
+func (d *Dashboard) confirmWorkers(ctx context.Context, r *request) error {
+	instances, instancesErr := r.service.op.Instances(ctx)
+	changes, err := r.service.op.WorkersChanges(ctx)
+	if err := cmp.Or(instancesErr, err); err != nil {
+		return err
+	}
+	id := r.subscription()
+	p := workersPage{SubscriptionID: id, Workers: operator.Stats{Instances: instances, WorkersChanges: changes}.Workers(id), Max: operator.MaxWorkers}
+	if p.Instances == 0 {
+		return operator.ErrUnknownSubscription
+	}
+	if operator.HasOlderInstance(instances, id) {
+		return operator.ErrOlderInstance
+	}
+	for _, in := range instances {
+		s, ok := in.Subscription(id)
+		if ok && !s.Scalable() {
+			return operator.ErrFixedWorkers
+		}
+		p.NeedsForce = p.NeedsForce || s.Concurrency == 1
+	}
+	current := min(p.Declared, p.Max)
+	if p.Change != nil {
+		current = p.Change.Workers
+	}
+	p.Offered = cmp.Or(p.Advised, current)
+	return render(d, r, "workers", p)
+}
+
+func (r *request) setWorkers(ctx context.Context, op *operator.Operator) (operator.Result, error) {
+	workers, err := strconv.Atoi(r.Form.Get("workers"))
+	if err != nil {
+		return operator.Result{}, badRequest("workers must be a number from 1 to %d", operator.MaxWorkers)
+	}
+	opts := operator.WorkersOptions{Reason: r.Form.Get("reason"), Force: r.Form.Get("force") == "yes"}
+	if r.Form.Has("hours") {
+		if opts.For, err = time.ParseDuration(r.Form.Get("hours") + "h"); err != nil || opts.For <= 0 {
+			return operator.Result{}, badRequest("hours must be a positive number")
+		}
+	}
+	return op.SetWorkers(ctx, r.subscription(), workers, opts)
+}

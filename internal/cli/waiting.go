@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/capbus/gocap/operator"
+)
+
+// addWaiting counts the backlog only if a message waits in it, because that can take seconds.
+func (db database) addWaiting(ctx context.Context, rows []fullMessage) error {
+	counted := sync.OnceValue(func() *operator.Operator { return db.counted(ctx) })
+	for i, m := range rows {
+		if !m.ExpiresAt.IsZero() {
+			continue
+		}
+		reasons, err := db.WhyWaiting(ctx, boxOf(m.Message), m.ID)
+		if len(reasons) > 0 && (reasons[0].Kind == operator.WaitWorker || reasons[0].Kind == operator.WaitDue) {
+			reasons, err = counted().WhyWaiting(ctx, boxOf(m.Message), m.ID)
+		}
+		if err != nil {
+			return err
+		}
+		rows[i].Waiting = reasons
+	}
+	return nil
+}
+
+func (a *app) printWaiting(m fullMessage) {
+	if len(m.Waiting) == 0 {
+		return
+	}
+	a.linef("Why it has not finished")
+	for _, r := range m.Waiting {
+		reason, remedy := describeWait(m.Message, r)
+		a.linef("  %s.", reason)
+		if r.Blocker != nil {
+			r.Error = r.Blocker.LastError
+		}
+		if r.Error != "" {
+			a.linef("    Last error: %s", shorten(r.Error))
+		}
+		if r.MayBeRunning {
+			a.linef("    An instance has taken it, so it may be running already.")
+		}
+		if r.Report != nil {
+			a.linef("    Reported by %s (pid %d) at %s.", r.Report.Host, r.Report.PID, formatTime(r.Report.At))
+		}
+		if r.Backlog.Count > 0 {
+			a.linef("    Backlog: %s", r.Backlog)
+		}
+		if r.DrainTime > 0 {
+			a.linef("    Time to drain: %s", formatDuration(r.DrainTime))
+		}
+		if m.Service != "" {
+			remedy += " --service " + shellQuote(m.Service)
+		}
+		a.linef("    Next step: gocap %s", remedy)
+	}
+	a.linef("")
+}
+
+// describeWait returns a sentence for a reason, and the command that helps.
+func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy string) {
+	subscription := shellQuote(m.Group) + " --subscriber " + shellQuote(m.Subscriber)
+	switch r.Kind {
+	case operator.WaitRunning:
+		return "It has been running since " + formatTime(r.Since), "instances"
+	case operator.WaitHeld:
+		return "It has failed permanently, and holds its key until it is retried or given up", "retry " + m.ID
+	case operator.WaitRetry:
+		return "It waits for a retry at " + formatTime(r.Until), "run-now " + m.ID
+	case operator.WaitDelay:
+		return "It is delayed or snoozed until " + formatTime(r.Until), "run-now " + m.ID
+	case operator.WaitKey:
+		b := r.Blocker
+		return fmt.Sprintf("An earlier message with its key has not finished: %s %s is %s", b.Topic, b.MessageID, cmp.Or(stateNote(b), b.State.String())), "show " + b.ID
+	case operator.WaitGroupPaused:
+		return "Its group is paused " + describePause(r.Pause), "resume " + shellQuote(m.Group)
+	case operator.WaitSubscriptionPaused:
+		return "Its subscription is paused " + describePause(r.Pause), "resume " + subscription
+	case operator.WaitInstancePaused:
+		return "The instance itself has paused the subscription, for example with Bus.Pause", "instances"
+	case operator.WaitBreaker:
+		return "The circuit breaker of its subscription has been open since " + formatTime(r.Since), "failures --state retrying --group " + subscription
+	case operator.WaitNoInstance:
+		if m.Group == "" {
+			return "No running instance sends messages of version " + m.Version, "instances"
+		}
+		return "No running instance of version " + m.Version + " has its subscription", "instances"
+	case operator.WaitUnroutable:
+		return "Its topic had no subscriber at the last send; start one, or add the topic to Options.OptionalTopics", "doctor"
+	case operator.WaitBrokerDown:
+		return "The broker has been unavailable since " + formatTime(r.Since), "doctor"
+	case operator.WaitWorker:
+		return "It is due, and needs only a worker and the permit of any limit; 'gocap workers' changes the workers", "stats --subscriptions"
+	default:
+		return "It is due, and no cause of a delay is known", "doctor"
+	}
+}

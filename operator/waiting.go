@@ -1,0 +1,209 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// WaitKind is the kind of a WaitReason. Later releases may add kinds.
+type WaitKind string
+
+// The kinds, with the fields of WaitReason that each one sets.
+const (
+	WaitRunning            WaitKind = "running"             // Report, Since
+	WaitHeld               WaitKind = "held"                // it waits for an operator: Since, Error
+	WaitRetry              WaitKind = "retry"               // Until, Error
+	WaitDelay              WaitKind = "delay"               // delayed or snoozed: Until
+	WaitKey                WaitKind = "key"                 // Blocker
+	WaitGroupPaused        WaitKind = "group-paused"        // Pause
+	WaitSubscriptionPaused WaitKind = "subscription-paused" // Pause
+	WaitInstancePaused     WaitKind = "instance-paused"     // as by Bus.Pause: Report
+	WaitBreaker            WaitKind = "breaker"             // Report, Since, Error
+	WaitNoInstance         WaitKind = "no-instance"         // none has its version and its subscription
+	WaitUnroutable         WaitKind = "unroutable"          // its topic has no subscriber: Report
+	WaitBrokerDown         WaitKind = "broker-down"         // Report, Since, Error
+	WaitWorker             WaitKind = "worker"              // or a limit: MayBeRunning, Backlog, DrainTime
+	WaitDue                WaitKind = "due"                 // no cause is known: the fields of WaitWorker
+)
+
+// WaitReason is one reason why a message has not finished.
+type WaitReason struct {
+	Kind  WaitKind  `json:"kind"`
+	Since time.Time `json:"since,omitzero"`
+	Until time.Time `json:"until,omitzero"`
+	Error string    `json:"error,omitempty"`
+	// Blocker is the first unfinished or held message of the key, without content.
+	Blocker *Message    `json:"blocker,omitempty"`
+	Pause   *Pause      `json:"pause,omitempty"`
+	Report  *WaitReport `json:"report,omitempty"`
+	// MayBeRunning means that a live instance has taken the message. Reports do not list every attempt.
+	MayBeRunning bool `json:"may_be_running,omitempty"`
+	// Backlog and DrainTime are as in SubscriptionStats, and need WithCensus. The outbox has no DrainTime.
+	Backlog   Amount        `json:"backlog,omitzero"`
+	DrainTime time.Duration `json:"drain_time,omitempty"`
+}
+
+// WaitReport identifies the instance's report on which a reason rests.
+type WaitReport struct {
+	Instance string    `json:"instance"` // Instance.ID
+	Host     string    `json:"host"`
+	PID      int       `json:"pid"`
+	At       time.Time `json:"at"`
+}
+
+// WhyWaiting returns the reasons why a message has not finished, and none if it has. The id is a row
+// id (Message.ID). It only reads, and gives WaitDue in place of a cause that it cannot establish.
+// It can fail with ErrNotFound.
+func (o *Operator) WhyWaiting(ctx context.Context, box Box, id string) ([]WaitReason, error) {
+	reasons, err := o.whyWaiting(ctx, box, id)
+	if err != nil {
+		return nil, fmt.Errorf("operator: why message %.255q waits: %w", id, err)
+	}
+	return reasons, nil
+}
+
+func (o *Operator) whyWaiting(ctx context.Context, box Box, id string) ([]WaitReason, error) {
+	rowID, err := storage.ParseID(id)
+	if err := errors.Join(err, (&Filter{Box: box}).Validate()); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	w := &waitingRow{op: o, box: box}
+	if w.row, err = w.read(ctx, rowID); err != nil || w.row.Final {
+		return nil, err
+	}
+	if w.row.Held() {
+		return []WaitReason{{Kind: WaitHeld, Since: w.row.UpdatedAt, Error: w.row.LastError}}, nil
+	}
+	if w.instances, err = w.candidates(ctx); err != nil {
+		return nil, err
+	}
+	if running, ok := w.running(); ok {
+		return []WaitReason{running}, nil
+	}
+	w.addDueTime()
+	if err := errors.Join(w.addBlocker(ctx), w.addPauses(ctx)); err != nil {
+		return nil, err
+	}
+	w.addUnroutable()
+	w.addStoppedInstances()
+	if len(w.reasons) == 0 {
+		err = w.addDue(ctx)
+	}
+	return w.reasons, err
+}
+
+// waitingRow collects the reasons of an unfinished row.
+type waitingRow struct {
+	op        *Operator
+	box       Box
+	row       *storage.Row
+	instances []Instance // see candidates
+	isHead    bool       // of its key
+	paused    bool       // by an operator
+	reasons   []WaitReason
+}
+
+func (w *waitingRow) add(r WaitReason) { w.reasons = append(w.reasons, r) }
+
+func (w *waitingRow) subscription() SubscriptionID {
+	return SubscriptionID{w.row.Group, w.row.Subscriber}
+}
+
+func (w *waitingRow) read(ctx context.Context, id storage.ID) (*storage.Row, error) {
+	l, err := w.op.store.List(ctx, Filter{Box: w.box, IDs: []storage.ID{id}}, storage.Page{Limit: 1})
+	if err != nil {
+		return nil, err
+	}
+	if len(l.Rows) == 0 {
+		return nil, ErrNotFound
+	}
+	return l.Rows[0], nil
+}
+
+func (w *waitingRow) addDueTime() {
+	switch {
+	case w.row.DueIn <= 0:
+	case w.row.State() == Retrying:
+		w.add(WaitReason{Kind: WaitRetry, Until: w.row.Position.DueAt, Error: w.row.LastError})
+	default:
+		w.add(WaitReason{Kind: WaitDelay, Until: w.row.Position.DueAt})
+	}
+}
+
+func (w *waitingRow) addBlocker(ctx context.Context) error {
+	finder, ok := storage.As[storage.HeadFinder](w.op.storage)
+	if !ok || w.row.Key == "" {
+		return nil
+	}
+	id, err := finder.FindHead(ctx, w.box, w.row.Record)
+	w.isHead = id == w.row.ID
+	if err != nil || w.isHead {
+		return err
+	}
+	// Either row may have finished since it was found.
+	head, err := w.read(ctx, id)
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	if err == nil && !head.Final && head.Position.Seq < w.row.Position.Seq {
+		w.add(WaitReason{Kind: WaitKey, Blocker: w.op.messageOf(w.box, head)})
+	}
+	return err
+}
+
+func (w *waitingRow) addPauses(ctx context.Context) error {
+	if w.box == Published {
+		return nil
+	}
+	groups, groupsErr := w.op.Pauses(ctx)
+	subscriptions, err := w.op.SubscriptionPauses(ctx)
+	if err := errors.Join(groupsErr, err); err != nil && !errors.Is(err, ErrNoMetadata) {
+		return err
+	}
+	for _, p := range groups {
+		if p.Group == w.row.Group {
+			w.add(WaitReason{Kind: WaitGroupPaused, Pause: &p})
+			w.paused = true
+		}
+	}
+	ignored := slices.ContainsFunc(w.instances, func(in Instance) bool { return !in.Unreported && !in.BySubscription })
+	for _, p := range subscriptions {
+		if p.ID() == w.subscription() && !ignored {
+			w.add(WaitReason{Kind: WaitSubscriptionPaused, Pause: &p.Pause})
+			w.paused = true
+		}
+	}
+	return nil
+}
+
+// addDue blames the workers only if the key and a breaker have been ruled out.
+func (w *waitingRow) addDue(ctx context.Context) (err error) {
+	r := WaitReason{Kind: WaitDue, MayBeRunning: w.row.OwnerLiving}
+	if (w.row.Key == "" || w.isHead) && w.breakersAreKnown() {
+		r.Kind = WaitWorker
+	}
+	if w.op.census != nil {
+		r.Backlog, r.DrainTime, err = w.backlog(ctx)
+	}
+	w.add(r)
+	return err
+}
+
+func (w *waitingRow) backlog(ctx context.Context) (_ Amount, drainTime time.Duration, _ error) {
+	stats, err := w.op.Stats(ctx)
+	if err != nil || w.box == Published {
+		return stats.Outbox.Scheduled.Plus(stats.Outbox.Retrying), 0, err
+	}
+	list, err := w.op.SubscriptionStats(ctx, stats)
+	for _, s := range list {
+		if s.SubscriptionID == w.subscription() {
+			return s.Backlog, s.DrainTime, nil
+		}
+	}
+	return Amount{}, 0, err
+}

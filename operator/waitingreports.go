@@ -1,0 +1,100 @@
+package operator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// candidates returns the instances that may process the row. An Unreported one stands for those of which nothing is certain.
+//
+// A report outlives a crash and does not name its lease, so no report counts while there are more of them than
+// leases. These are the leases of the inbox, because that of the outbox is released while the broker is down.
+func (w *waitingRow) candidates(ctx context.Context) ([]Instance, error) {
+	list, err := w.op.Instances(ctx)
+	if err != nil {
+		return nil, err
+	}
+	version := w.row.Version
+	list = slices.DeleteFunc(list, func(in Instance) bool { return in.Version != version && !slices.Contains(in.AlsoVersions, version) })
+	ofVersion := len(list)
+	list = slices.DeleteFunc(list, func(in Instance) bool { return w.box == Received && !in.Unreported && !in.Has(w.subscription()) })
+	unknown := []Instance{{Unreported: true}}
+	lister, ok := storage.As[storage.InstanceLister](w.op.storage)
+	if !ok {
+		return slices.Concat(list, unknown), nil
+	}
+	leases, err := lister.Instances(ctx, Received, version)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(leases) == 0 && !w.row.OwnerLiving:
+		return nil, nil
+	case len(leases) == 0, len(leases) != ofVersion:
+		return unknown, nil
+	}
+	return list, nil
+}
+
+func reportOf(in Instance) *WaitReport {
+	return &WaitReport{Instance: in.ID, Host: in.Host, PID: in.PID, At: in.ReportedAt}
+}
+
+// running ignores a reported attempt if the row shows that it has ended.
+func (w *waitingRow) running() (WaitReason, bool) {
+	if !w.row.OwnerLiving || w.row.DueIn > 0 {
+		return WaitReason{}, false
+	}
+	for _, in := range w.instances {
+		for _, attempt := range in.Running {
+			failedSince := w.row.State() == Retrying && attempt.Since.Before(w.row.UpdatedAt)
+			if attempt.ID == w.row.ID.String() && !failedSince {
+				return WaitReason{Kind: WaitRunning, Report: reportOf(in), Since: attempt.Since}, true
+			}
+		}
+	}
+	return WaitReason{}, false
+}
+
+// addUnroutable needs a failed send of the row, because the topic may have got a subscriber since the report.
+func (w *waitingRow) addUnroutable() {
+	i := slices.IndexFunc(w.instances, func(in Instance) bool { return slices.Contains(in.Unroutable, w.row.Topic) })
+	if i >= 0 && w.box == Published && w.row.State() == Retrying {
+		w.add(WaitReason{Kind: WaitUnroutable, Report: reportOf(w.instances[i])})
+	}
+}
+
+// addStoppedInstances adds what stops the instances, each kind once. It adds nothing if one of them can process the row.
+func (w *waitingRow) addStoppedInstances() {
+	if len(w.instances) == 0 {
+		w.add(WaitReason{Kind: WaitNoInstance})
+	}
+	var stops []WaitReason
+	for _, in := range w.instances {
+		var r WaitReason
+		switch state, _ := in.State(w.subscription()); {
+		case w.box == Published && !in.BrokerDown.IsZero():
+			r = WaitReason{Kind: WaitBrokerDown, Since: in.BrokerDown, Error: in.BrokerError}
+		case !state.BreakerOpen.IsZero():
+			r = WaitReason{Kind: WaitBreaker, Since: state.BreakerOpen, Error: state.BreakerError}
+		case !w.paused && in.HasPaused(w.subscription()):
+			r = WaitReason{Kind: WaitInstancePaused}
+		default:
+			return
+		}
+		r.Report = reportOf(in)
+		if !slices.ContainsFunc(stops, func(other WaitReason) bool { return other.Kind == r.Kind }) {
+			stops = append(stops, r)
+		}
+	}
+	w.reasons = append(w.reasons, stops...)
+}
+
+// breakersAreKnown reports whether every candidate reports the state of the row's subscription.
+func (w *waitingRow) breakersAreKnown() bool {
+	return !slices.ContainsFunc(w.instances, func(in Instance) bool {
+		_, known := in.State(w.subscription())
+		return !known
+	})
+}
