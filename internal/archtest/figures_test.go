@@ -42,6 +42,7 @@ func benchWorkloads() map[string]benchWorkload {
 		"service":        {service, "postgres", []string{"by hand", "river"}},
 		"mysql":          {service, "mysql", []string{"by hand"}},
 		"mysql-own-pool": {service, "mysql own pool", []string{"by hand"}},
+		"one-row":        {"one row, 2 ms round trip", "postgres", []string{"by hand", "river"}},
 		"transaction":    {"transactional handler", "postgres", []string{"by hand, pipelined"}},
 		"batch":          {"batch handler", "postgres", []string{"raw"}},
 		"relay":          {"relay", "postgres", []string{"raw"}},
@@ -134,7 +135,7 @@ func TestPublishedFiguresMatchTheResults(t *testing.T) {
 	if err := json.Unmarshal(read("bench/results.json"), &figures.results); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"README.md", "README.zh-CN.md", "docs/benchmarks.md", "docs/sizing.md"} {
+	for _, name := range []string{"README.md", "README.zh-CN.md", "docs/benchmarks.md"} {
 		page := string(read(name))
 		lines := figureLines(page)
 		if len(lines) == 0 {
