@@ -18,7 +18,7 @@ func readmeFigures(o options) []scenario {
 		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap"),
 		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap"),
 		readmeService(o)[0].sized(2500),
-		oneRow(o)[0].sized(200),
+		oneRow(o)[0],
 		transaction(o)[0].sized(3000).only("by hand, pipelined", "gocap on pgx", "gocap"),
 		batches(o)[0].sized(12_000).only(raw, "gocap", "gocap, shared transaction"),
 		relayRabbit(o)[0].sized(12_000),
