@@ -107,7 +107,12 @@ groups:
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
 
       - alert: GocapBreakerOpen
-        expr: max by (job, messaging_consumer_group_name, gocap_subscriber) (gocap_breaker_open) == 1
+        expr: >-
+          max by (job, messaging_consumer_group_name, gocap_subscriber) (
+            gocap_breaker_open
+            unless gocap_subscription_paused == 1
+            unless ignoring (gocap_subscriber) gocap_group_paused == 1
+          ) == 1
         for: 2m
         labels: {severity: warning}
         annotations:

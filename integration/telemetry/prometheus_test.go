@@ -160,7 +160,7 @@ func TestDashboardAndAlertsOnPrometheus(t *testing.T) {
 
 	queries := dashboardQueries(t)
 	// The rules' unit tests use invented series, so check their selectors on real ones.
-	rules := regexp.MustCompile(`(by|on) \(.*?\)|{{.*?}}`).ReplaceAllString(read(t, alertsFile), "")
+	rules := regexp.MustCompile(`(by|on|ignoring) \(.*?\)|{{.*?}}`).ReplaceAllString(read(t, alertsFile), "")
 	for _, selector := range regexp.MustCompile(`(gocap|messaging)_\w+({.*?})?`).FindAllString(rules, -1) {
 		queries[selector] = []string{"job", "instance"}
 	}

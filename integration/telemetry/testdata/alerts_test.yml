@@ -193,6 +193,12 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'gocap_breaker_open{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_subscriber="mail"}', values: 0 1 1 1 0}
+      - {series: 'gocap_subscription_paused{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_subscriber="mail"}', values: 0x4}
+      - {series: 'gocap_group_paused{job="shop",instance="b",messaging_consumer_group_name="billing"}', values: 1x4}
+      - {series: 'gocap_breaker_open{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_subscriber="paused"}', values: 1x4}
+      - {series: 'gocap_subscription_paused{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_subscriber="paused"}', values: 1x4}
+      - {series: 'gocap_breaker_open{job="shop",instance="a",messaging_consumer_group_name="paused",gocap_subscriber="mail"}', values: 1x4}
+      - {series: 'gocap_group_paused{job="shop",instance="a",messaging_consumer_group_name="paused"}', values: 1x4}
     alert_rule_test:
       - {eval_time: 2m, alertname: GocapBreakerOpen, exp_alerts: []}
       - eval_time: 3m
