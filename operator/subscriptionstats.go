@@ -40,6 +40,7 @@ type SubscriptionStats struct {
 	// Growing means that more messages have recently arrived than finished. DrainTime is how long the due messages
 	// take at the recent rates. Neither is set with Partial, for a backlog of a few seconds, or until all of Recent
 	// is after the last pause and the last change of workers. DrainTime also needs an exact Backlog, and none in the broker.
+	// Growing also needs an instance that has run through all of Recent.
 	Growing   bool          `json:"growing,omitempty"`
 	DrainTime time.Duration `json:"drain_time,omitempty"`
 }
@@ -97,6 +98,7 @@ func (o *Operator) SubscriptionStats(ctx context.Context, stats Stats) (list []S
 		s.addActivity(rates, end)
 		if i := slices.IndexFunc(stats.Groups, func(g GroupStats) bool { return g.Name == id.Group }); i >= 0 && s.isSteady(stats.Instances) {
 			s.forecast(stats.Groups[i])
+			s.Growing = s.Growing && s.ranThroughRecent(stats.Instances)
 		}
 		list = append(list, *s)
 	}
@@ -196,6 +198,11 @@ func (s *SubscriptionStats) isSteady(instances []Instance) bool {
 		state, _ := in.State(s.SubscriptionID)
 		return in.HasPaused(s.SubscriptionID) || state.ChangedAt.After(s.Recent.Start)
 	})
+}
+
+// ranThroughRecent reports whether an instance has had the subscription since Recent began. Younger ones cannot rule out a pause.
+func (s *SubscriptionStats) ranThroughRecent(instances []Instance) bool {
+	return slices.ContainsFunc(instances, func(in Instance) bool { return in.Has(s.SubscriptionID) && !in.StartedAt.After(s.Recent.Start) })
 }
 
 func (s *SubscriptionStats) addActivity(rates metadata.Rates, end time.Time) {

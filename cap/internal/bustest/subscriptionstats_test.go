@@ -207,3 +207,21 @@ func TestFiguresShowAHandlerThatHangs(t *testing.T) {
 		pass(time.Minute)
 	})
 }
+
+func TestAResumedBacklogIsNotGrowingAfterARestart(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		bus := s.start(nil, inShop("mail", takesASecond))
+		s.pauseMail()
+		pass(10 * time.Second)
+		s.publishNumbers(bus, 600)
+		pass(70 * time.Second)
+		s.must(bus.Stop(s.Context()))
+		s.resumeMail()
+		s.start(nil, inShop("mail", takesASecond, subscribe.Concurrency(2)))
+		pass(10 * time.Second)
+		if mail := s.figures()[0]; mail.Growing || mail.Recent.Arrived != 600 {
+			t.Errorf("mail has %+v, and is growing: %t", mail.Recent, mail.Growing)
+		}
+	})
+}
