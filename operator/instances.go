@@ -81,6 +81,9 @@ type SubscriptionState struct {
 	Workers int `json:"workers"`
 	// AdvisedWorkers is the number that a current backlog warning suggests for SetWorkers, or 0.
 	AdvisedWorkers int `json:"advised_workers,omitempty"`
+	// MaxWorkers is the most workers that the instance starts for a WorkersChange. MaxBatches lowers it, and
+	// so does Instance.MaxTransactions for a handler such as gormstore.Handle, which always needs a connection.
+	MaxWorkers int `json:"max_workers,omitempty"`
 	// MaxBatches is the most workers for which the instance can keep a batch in memory. It starts no more for
 	// a WorkersChange. It is 0 if the subscription has no batches.
 	MaxBatches int `json:"max_batches,omitempty"`

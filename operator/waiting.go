@@ -22,7 +22,7 @@ const (
 	WaitKey                WaitKind = "key"                 // Blocker
 	WaitGroupPaused        WaitKind = "group-paused"        // Pause
 	WaitSubscriptionPaused WaitKind = "subscription-paused" // Pause
-	WaitInstancePaused     WaitKind = "instance-paused"     // as by Bus.Pause: Report
+	WaitInstancePaused     WaitKind = "instance-paused"     // by Bus.Pause, or until it notices a resume: Report
 	WaitBreaker            WaitKind = "breaker"             // Report, Since, Error
 	WaitNoInstance         WaitKind = "no-instance"         // none has its version and its subscription
 	WaitUnroutable         WaitKind = "unroutable"          // its topic has no subscriber: Report

@@ -139,7 +139,7 @@ type Workers struct {
 	// Declared is the program's number in the newest instance, or 0 if no instance has the subscription.
 	Declared int            `json:"declared"`
 	Change   *WorkersChange `json:"change,omitempty"`
-	// Instances have the subscription. Applied of them run the number in Change, or MaxBatches if that is lower.
+	// Instances have the subscription. Applied of them run the number in Change, or SubscriptionState.MaxWorkers if that is lower.
 	// Older of them run a release that ignores changes.
 	Instances int `json:"instances"`
 	Applied   int `json:"applied,omitempty"`
@@ -170,7 +170,7 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 			w.Older++
 			continue
 		}
-		if w.Change != nil && state.Workers == min(w.Change.Workers, cmp.Or(state.MaxBatches, MaxWorkers)) {
+		if w.Change != nil && state.Workers == min(w.Change.Workers, cmp.Or(state.MaxWorkers, MaxWorkers)) {
 			w.Applied++
 		}
 		w.Advised = max(w.Advised, state.AdvisedWorkers)

@@ -6,10 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -68,4 +71,17 @@ func TestStatsTellDueRetriesFromLaterOnes(t *testing.T) {
 			s.run(0, "stats --subscriptions").has("NEXT RETRY")
 		})
 	}
+}
+
+func TestTransactionalWorkersAreNotRaisedBeyondThePool(t *testing.T) {
+	t.Parallel()
+	s := shell{t: t, dsn: harness.NewDSN(t, "postgres")}
+	handle := gormstore.Handle(func(context.Context, *gorm.DB, string) error { return nil })
+	bus := harness.StartBus(t, harness.OpenStore(t, "postgres", s.dsn, 8), newQueue(),
+		harness.WithSubscriptions(harness.Subscribe("placed", handle, subscribe.Name("charge"), subscribe.Concurrency(2))))
+	s.run(0, "workers g 256 --subscriber charge").has("allow only 6 handlers")
+	bus.Wake()
+	s.waitFor("stats --subscriptions", "(on 1 of 1 instance)")
+	s.run(0, "instances").has("g placed false charge 6")
+	harness.WantNote(t, bus, "only 6 run, because the pool")
 }

@@ -82,7 +82,7 @@ func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy st
 	case operator.WaitSubscriptionPaused:
 		return "Its subscription is paused " + describePause(r.Pause), "resume " + subscription
 	case operator.WaitInstancePaused:
-		return "The instance itself has paused the subscription, for example with Bus.Pause", "instances"
+		return "The instance reports a pause: it has not noticed a resume yet, or the program has called Bus.Pause", "instances"
 	case operator.WaitBreaker:
 		return "The circuit breaker of its subscription has been open since " + formatTime(r.Since), "failures --state retrying --group " + subscription
 	case operator.WaitNoInstance:

@@ -73,7 +73,8 @@ func (a *app) setWorkers(ctx context.Context, db database, id operator.Subscript
 // noteLimits says what keeps a number of workers from having its full effect.
 func (a *app) noteLimits(w operator.Workers, workers int) {
 	if w.MaxTransactions > 0 && workers > w.MaxTransactions {
-		a.notef("The pool's connections allow only %s in a transaction at once.", plural(w.MaxTransactions, "handler"))
+		a.notef("The pool's connections allow only %s in a transaction at once. If this handler uses one, a higher number gains nothing "+
+			"and can delay other subscriptions.", plural(w.MaxTransactions, "handler"))
 	}
 	if w.MaxBatches > 0 && workers > w.MaxBatches {
 		a.notef("An instance can keep batches for only %s in memory, and starts no more.", plural(w.MaxBatches, "worker"))

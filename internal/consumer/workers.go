@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,18 +25,19 @@ type workersAdvice struct {
 type Workers struct {
 	Declared, Current int
 	Advised           int // 0 without a backlog warning
-	MaxBatches        int // see maxWorkers; 0 without batches
+	Max               int // see maxWorkers
+	MaxBatches        int // see maxBatches; 0 without batches
 }
 
 // WorkersOf describes one of Routes.
 func WorkersOf(c *Consumer, group, subscriber string) Workers {
 	rt := c.queues[queueKey{group, subscriber}]
-	w := Workers{Declared: rt.declaredWorkers(), Current: rt.workers()}
+	w := Workers{Declared: rt.declaredWorkers(), Current: rt.workers(), Max: rt.maxWorkers()}
 	if a := rt.scale.advice.Load(); a != nil && time.Since(a.at) < warnFor {
 		w.Advised = a.workers
 	}
 	if rt.batchSize() > 1 {
-		w.MaxBatches = rt.maxWorkers()
+		w.MaxBatches = rt.maxBatches()
 	}
 	return w
 }
@@ -76,9 +78,19 @@ func (rt *route) declaredWorkers() int {
 	return rt.group.pool.size
 }
 
-// maxWorkers is the most workers for which the group's window has a batch each, and one to spare. With more,
-// package admission would take a slow subscription for a fast one, and let it keep the group from receiving.
+// maxWorkers is the most workers that an operator can give the subscription. Those that find no connection
+// would only queue for one, and the handlers of all other subscriptions would wait behind them.
 func (rt *route) maxWorkers() int {
+	alwaysInTx := rt.BeginsTx && !slices.ContainsFunc(rt.Members, func(m Route) bool { return !m.BeginsTx })
+	if slots := MaxTransactions(rt.group.c); alwaysInTx && slots > 0 {
+		return min(rt.maxBatches(), max(rt.declaredWorkers(), slots))
+	}
+	return rt.maxBatches()
+}
+
+// maxBatches is the most workers for which the group's window has a batch each, and one to spare. With more,
+// package admission would take a slow subscription for a fast one, and let it keep the group from receiving.
+func (rt *route) maxBatches() int {
 	return max(rt.declaredWorkers(), rt.group.window/rt.batchSize()-1)
 }
 

@@ -17,6 +17,7 @@ func (r *Reporter) addStates(self *operator.Instance) {
 		id := operator.SubscriptionID{Group: f.Group, Subscriber: f.Subscriber}
 		w := consumer.WorkersOf(r.e.Consumer, id.Group, id.Subscriber)
 		s := operator.SubscriptionState{SubscriptionID: id, Workers: w.Current, AdvisedWorkers: w.Advised, MaxBatches: w.MaxBatches}
+		s.MaxWorkers = min(w.Max, operator.MaxWorkers)
 		if !f.Open.IsZero() {
 			s.BreakerOpen = wall(f.Open)
 			s.BreakerError = f.LastError

@@ -53,8 +53,12 @@ func (r *Reporter) workersNote(c operator.WorkersChange, s operator.Subscription
 		s.Name, s.Group, s.Concurrency, c.Workers, c.Actor, c.Until.Format(time.RFC3339))
 	if err := c.Check(s); err != nil {
 		note += ", but this instance ignores the change, because " + err.Error()
-	} else if most := consumer.WorkersOf(r.e.Consumer, s.Group, s.Name).MaxBatches; most > 0 && most < c.Workers {
-		note += fmt.Sprintf(", but only %d run, because this instance keeps no more batches in memory", most)
+	} else if w := consumer.WorkersOf(r.e.Consumer, s.Group, s.Name); w.Max < c.Workers {
+		cause := "the pool has no connections for more"
+		if w.Max == w.MaxBatches {
+			cause = "this instance keeps no more batches in memory"
+		}
+		note += fmt.Sprintf(", but only %d run, because %s", w.Max, cause)
 	}
 	return note + "; `gocap workers --restore` or the dashboard ends the change"
 }
