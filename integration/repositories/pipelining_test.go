@@ -18,6 +18,7 @@ import (
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -200,6 +201,36 @@ func TestSilenceAtBeginCostsNoAttemptDespiteAShortDeadline(t *testing.T) {
 				defer cancel()
 				return s.gorm.WithContext(ctx).Exec(text).Error
 			})
+		}, "tapped cache_statement")
+	}
+}
+
+// Every BEGIN is slow here, so the message would be repeated forever if each failure were excused.
+func TestSlowBeginExcusesOnlyTheFirstFailure(t *testing.T) {
+	t.Parallel()
+	for stall, format := range map[time.Duration]string{200 * time.Millisecond: "late: %w", time.Second: "late: %v"} {
+		eachSite(t, func(s *site) {
+			s.start()
+			delay := func(c *tappedConn) { c.stall.Store(int64(stall)) }
+			s.tap.onBegin.Store(&delay)
+			var calls atomic.Int64
+			handler := gormstore.Handle(func(ctx context.Context, _ *gorm.DB, _ int) error {
+				defer calls.Add(1)
+				defer s.tap.onBegin.Store(&delay)
+				ctx, cancel := context.WithTimeout(ctx, stall/2)
+				defer cancel()
+				err := s.gorm.WithContext(ctx).Exec("INSERT INTO items SELECT 1 FROM pg_sleep(60)").Error
+				return fmt.Errorf(format, errors.Join(ctx.Err(), err))
+			})
+			s.handle("serializable", func(ctx context.Context) error { return handler(ctx, 0) })
+			testwait.Eventually(s.T, "the handler is repeated", func() bool {
+				s.bus.Wake()
+				return calls.Load() > 1
+			})
+			s.expect(format, "late")
+			if calls.Load() != 3 {
+				s.Errorf("%d calls after a stall of %s, want one uncounted call and two attempts", calls.Load(), stall)
+			}
 		}, "tapped cache_statement")
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -132,7 +133,14 @@ type tappedConn struct {
 	net.Conn
 
 	tap    *wiretap
-	silent atomic.Bool // writes are discarded
+	silent atomic.Bool  // writes are discarded
+	stall  atomic.Int64 // the duration by which the next read is delayed
+}
+
+func (c *tappedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	time.Sleep(time.Duration(c.stall.Swap(0)))
+	return n, err
 }
 
 func (c *tappedConn) Write(p []byte) (int, error) {

@@ -34,3 +34,9 @@ type Beginner interface {
 	// cause, so that the handler is repeated only a limited number of times.
 	BeginError() error
 }
+
+// BeginWaiter is optional on a Beginner.
+type BeginWaiter interface {
+	// BeginWait returns how long the reply to a deferred BEGIN took. It is zero without AllowBegin.
+	BeginWait() time.Duration
+}

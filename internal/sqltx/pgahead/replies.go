@@ -66,6 +66,7 @@ func (f *filter) consumeReplies() {
 // consumeBegin records the result of BEGIN, which decides whether the handler's attempt counts. It therefore
 // goes on waiting if only the context of the next statement has ended.
 func (f *filter) consumeBegin(r *reply) error {
+	start := time.Now()
 	limit := time.AfterFunc(ahead.BeginTimeout, f.closeSocket)
 	var interruption error
 	err := f.consume(r)
@@ -76,6 +77,7 @@ func (f *filter) consumeBegin(r *reply) error {
 		_ = f.socket.SetReadDeadline(time.Time{})
 		err = f.consume(r)
 	}
+	r.mark.SetWait(time.Since(start))
 	if !limit.Stop() {
 		err = errBeginTimeout
 	}
