@@ -2,8 +2,11 @@ package repositories
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
+	"net/url"
+	"strings"
 	"testing"
 
 	gormsqlite "github.com/libtnb/sqlite"
@@ -97,4 +100,18 @@ func TestDBResolverWithADefaultSourceInAnotherDatabase(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDBResolverWithADefaultSourceInAnotherSchema(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	role := "role_" + strings.ToLower(rand.Text())
+	harness.ExecPostgres(t, dsn, "CREATE USER "+role+" PASSWORD 'secret'; CREATE SCHEMA AUTHORIZATION "+role)
+	t.Cleanup(func() { harness.ExecPostgres(t, dsn, "DROP OWNED BY "+role+"; DROP USER "+role) })
+	asRole, err := url.Parse(dsn)
+	harness.Must(t, err)
+	asRole.User = url.UserPassword(role, "secret")
+	s := siteWithSources(t, "postgres", dsn, asRole.String())
+	err = s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) })
+	s.refused("the default search path of another user", err, "another database")
 }

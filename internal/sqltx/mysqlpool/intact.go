@@ -21,7 +21,7 @@ type txState struct {
 	// guardDeferred means that the server lacks mysqltx.Guard, and that no statement can have begun another transaction.
 	guardDeferred bool
 	// guardRefused means that the deferred guard could not be set; see refusesSavepoints. That refusal lasts as
-	// long as the transaction, so it takes the guard's place.
+	// long as the transaction, so it takes the guard's place. It cannot show a replacement that has used such an engine too.
 	guardRefused bool
 	// belowGuard has the numbers of the repositories' savepoints that were set while the guard was deferred.
 	belowGuard map[string]bool
