@@ -113,7 +113,7 @@ linters:
       # To look at another context is not to pass it on.
       - source: context\.(AfterFunc|Cause)\(
         linters: [contextcheck]
-      # The two package variables that hold state: the registry that
+      # The package-level API needs two variables: the registry that
       # cap.Subscribe adds to, and the bus that cap.Publish uses.
       - path: ^subscribe/
         linters: [gochecknoglobals]

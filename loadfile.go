@@ -14,7 +14,8 @@ import (
 // that of the file's format, such as json.Unmarshal. A byte order mark is allowed.
 //
 // Options outside of the section are an error if it is missing or has no value, and are
-// otherwise logged. Options that are newer than 0.3.0 are only logged in both cases.
+// otherwise logged. EngineConnections, ForeignTopics, KeepOnlyIDsFor, OptionalTopics, TenantHeader and Timers
+// are only logged in both cases, because a program may use those keys itself.
 func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error) error {
 	var file Settings
 	if err := unmarshal([]byte(setting.Text(data)), &file); err != nil {

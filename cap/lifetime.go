@@ -12,7 +12,7 @@ import (
 //
 // An expired message is stored as succeeded and shown as expired. It gets no failure callback and no
 // reply, and later messages with its key continue. It is still sent, and the subscriber's clock decides.
-// Subscribers on release 0.4.0 or earlier, or on another framework, handle it however late it is.
+// Subscribers on another framework handle it however late it is.
 func WithLifetime(d time.Duration) PublishOption {
 	return func(o *publishOptions) {
 		if o.lifetime = d; d <= 0 {

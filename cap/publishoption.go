@@ -188,8 +188,6 @@ func WithKey(key string) PublishOption {
 // WithBinaryKey is WithKey for any bytes, which become the key of the Kafka record. The ordering key, which
 // is all that other transports use, is their hexadecimal form unless they are UTF-8 without NUL, and a digest
 // of that if it exceeds 255 bytes. An empty key gives no order. Nor does nil, unless Topic.Key derives a key.
-//
-// Release 0.6.0 and earlier send the ordering key instead, so first upgrade all instances that share the outbox.
 func WithBinaryKey(key []byte) PublishOption {
 	key = bytes.Clone(key)
 	return func(o *publishOptions) {

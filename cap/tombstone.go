@@ -11,8 +11,7 @@ import (
 // The published value must be nil, zero or an empty slice. Other transports send an empty body, which
 // IsTombstone still recognizes. Topic.Key does not apply, so add WithKey or WithBinaryKey.
 //
-// A tombstone is never encrypted; on an encrypted topic, a header authenticates it. Release 0.6.0
-// and earlier send an empty value instead, so first upgrade all instances that share the outbox.
+// A tombstone is never encrypted; on an encrypted topic, a header authenticates it.
 func WithTombstone() PublishOption {
 	return func(o *publishOptions) { o.tombstone = true }
 }

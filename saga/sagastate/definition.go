@@ -25,7 +25,7 @@ func (d Definition) Continues(other Definition) bool {
 }
 
 // Definitions are those of one name and version, in the order of their coordinators' last
-// starts. Coordinators of 0.2.0 store none.
+// starts. The list can be empty although a coordinator has run.
 type Definitions []Definition
 
 // Find returns the definition with an identity, or the zero value.

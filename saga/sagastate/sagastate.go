@@ -143,7 +143,7 @@ type Call struct {
 // UnusableResult begins the Error of a call whose result cannot be stored in the data.
 const UnusableResult = "the action succeeded, but its result cannot be used: "
 
-// HasRun returns Ran, also for a call that 0.2.0 has stored.
+// HasRun returns Ran, also for a call that says so only in its Error.
 func (c Call) HasRun() bool { return c.Ran || strings.HasPrefix(c.Error, UnusableResult) }
 
 // State returns the outcome for display, or "running" or "attention" if there is none.

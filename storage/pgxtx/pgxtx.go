@@ -11,7 +11,7 @@
 // A *sql.Tx from pgx's stdlib package needs neither. A store from package pgxstore needs no
 // binder, and also gives handlers a pgx.Tx.
 //
-// Tested with PostgreSQL 15 and pgx 5.13.
+// Tested with PostgreSQL 15 and the version of pgx that go.mod requires.
 package pgxtx
 
 import (

@@ -21,7 +21,7 @@ type Record struct {
 }
 
 // RecordOf returns the record of a received message, which is the same in every attempt. It reports
-// false if the message came through another transport, or was stored by release 0.6.0 or earlier.
+// false if the message came through another transport, or was stored without its position.
 func RecordOf(m *transport.Message) (Record, bool) {
 	if m == nil {
 		return Record{}, false

@@ -19,7 +19,7 @@ type Position struct {
 }
 
 // PositionOf returns the position of a received message, which is the same in every attempt. It reports
-// false if the message came through another transport, or was stored by release 0.6.0 or earlier.
+// false if the message came through another transport, or was stored without its position.
 func PositionOf(m *transport.Message) (Position, bool) {
 	if m == nil {
 		return Position{}, false

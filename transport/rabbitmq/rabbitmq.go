@@ -1,6 +1,6 @@
 // Package rabbitmq is a transport for RabbitMQ with the wire format of the .NET
 // library CAP: a topic exchange, one queue per group and string headers. It is tested
-// with RabbitMQ 3.10 and 4.3.
+// with RabbitMQ 3.10 and 4.2.
 //
 // FromWatermill accepts a watermill-amqp configuration with its names, arguments,
 // Marshaler and TopologyBuilder, and a Transport is also a message.Publisher. The
