@@ -13,7 +13,6 @@ import (
 
 	"github.com/capbus/gocap/bench/internal/compare"
 	"github.com/capbus/gocap/bench/internal/drain"
-	"github.com/capbus/gocap/bench/internal/incident"
 	"github.com/capbus/gocap/bench/internal/sagas"
 	"github.com/capbus/gocap/bench/internal/workers"
 )
@@ -29,13 +28,10 @@ func subcommands() []subcommand {
 		{"brokers", "Kafka, NATS and Redis against a hand-written baseline and Watermill", compare.RunBrokers},
 		{"compare", "throughput and latency against a hand-written baseline, Watermill and River", compare.Run},
 		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
-		{"figures", "all figures of the README, with five runs of each variant", compare.RunFigures},
-		{"incident", "the dashboard with many failures and a backlog, on PostgreSQL and MariaDB", incident.Run},
+		{"figures", "all published figures, in one sitting", compare.RunFigures},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
-		{"rocketmq", "RocketMQ against a hand-written baseline", compare.RunRocketMQ},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
-		{"standby", "what waiting for a synchronous standby before sending costs a backlog", drain.RunStandby},
 		{"workers", "a subscription whose workers an operator raises, against one that starts with them", workers.Run},
 	}
 }

@@ -27,6 +27,11 @@ type benchResult struct {
 	Commit, Started                    string
 	Payload, Runs                      int
 	Rate, Lowest, Highest              float64
+
+	P50     float64 `json:"p50_us"`
+	P99     float64 `json:"p99_us"`
+	Heap    float64 `json:"peak_heap_mib"`
+	Figures map[string]float64
 }
 
 // benchWorkload selects the results whose variants took turns. A table has one column of ratios
@@ -39,14 +44,47 @@ type benchWorkload struct {
 func benchWorkloads() map[string]benchWorkload {
 	const service = "service, 2 ms round trip"
 	return map[string]benchWorkload{
-		"service":        {service, "postgres", []string{"by hand", "river"}},
-		"mysql":          {service, "mysql", []string{"by hand"}},
-		"mysql-own-pool": {service, "mysql own pool", []string{"by hand"}},
-		"one-row":        {"one row, 2 ms round trip", "postgres", []string{"by hand", "river"}},
-		"transaction":    {"transactional handler", "postgres", []string{"by hand, pipelined"}},
-		"batch":          {"batch handler", "postgres", []string{"raw"}},
-		"relay":          {"relay", "postgres", []string{"raw"}},
+		"service":          {service, "postgres", []string{"by hand", "river"}},
+		"mysql":            {service, "mysql", []string{"by hand"}},
+		"mysql-own-pool":   {service, "mysql own pool", []string{"by hand"}},
+		"one-row":          {"one row, 2 ms round trip", "postgres", []string{"by hand", "river"}},
+		"transaction":      {"transactional handler", "postgres", []string{"by hand, pipelined"}},
+		"batch":            {"batch handler", "postgres", []string{"raw"}},
+		"relay":            {"relay", "postgres", []string{"raw"}},
+		"publish":          {"publish gorm", "postgres", []string{"raw"}},
+		"publish-mysql":    {"publish gorm", "mysql", []string{"raw"}},
+		"publish-own-pool": {"publish gorm", "mysql own pool", []string{"raw"}},
+		"peak":             {peakStage, "postgres", []string{"raw"}},
+		"peak-mysql":       {peakStage, "mysql", []string{"raw"}},
+		"peak-own-pool":    {peakStage, "mysql own pool", []string{"raw"}},
+		"one-key":          {"backlog of one key", "postgres", []string{"plain loop"}},
+		"key-run":          {"busy key, 2 ms round trip", "postgres", []string{"no key"}},
+		"saga":             {"saga", "postgres", []string{"by hand"}},
+		"instances":        {"ordered, 20 ms handler", "postgres", []string{"1 instance"}},
+		"workers":          {"workers", "postgres", []string{"started with 16"}},
+		"latency":          {"latency", "postgres", []string{"gocap"}},
+		"cost":             {"database cost", "postgres", []string{"by hand"}},
+		"large":            {"1 MiB messages", "postgres", []string{"gocap"}},
 	}
+}
+
+const peakStage = "peak of 200 clients"
+
+// singleRunCells returns the cells for a stage that has one run, and so no range. It returns "" for other stages.
+func singleRunCells(r, base benchResult) string {
+	switch r.Stage {
+	case peakStage:
+		return fmt.Sprintf(" %.1f %% | %.2f |", r.Figures["% handled"], r.Rate/base.Rate)
+	case "ordered, 20 ms handler", "workers":
+		return fmt.Sprintf(" %s |", formatRate(r.Rate))
+	case "latency":
+		return fmt.Sprintf(" %.1f | %.1f |", r.P50/1000, r.P99/1000)
+	case "database cost":
+		return fmt.Sprintf(" %s B | %s B |", formatRate(r.Figures["B of WAL"]), formatRate(r.Figures["B kept"]))
+	case "1 MiB messages":
+		return fmt.Sprintf(" %.0f MiB |", r.Heap)
+	}
+	return ""
 }
 
 // benchFigures formats table rows from results that one invocation of the benchmark has measured.
@@ -57,14 +95,14 @@ type benchFigures struct {
 
 func (f *benchFigures) find(w benchWorkload, variant string) (benchResult, error) {
 	found := slices.DeleteFunc(slices.Clone(f.results), func(r benchResult) bool {
-		return r.Stage != w.stage || r.Storage != w.storage || r.Variant != variant || r.Transport != "rabbitmq quorum" || r.Payload != 256
+		return r.Stage != w.stage || r.Storage != w.storage || r.Variant != variant || !slices.Contains([]string{"rabbitmq quorum", "in process", ""}, r.Transport) || r.Payload != 256
 	})
 	if len(found) != 1 {
 		return benchResult{}, fmt.Errorf("%q has %d results, want one", variant, len(found))
 	}
 	r := found[0]
 	switch {
-	case r.Runs < 5:
+	case r.Runs < 5 && singleRunCells(r, r) == "":
 		return r, fmt.Errorf("%q has %d runs, want at least five", variant, r.Runs)
 	case r.Commit == "" || r.Started == "":
 		return r, fmt.Errorf("%q has no commit or no start time", variant)
@@ -85,6 +123,10 @@ func (f *benchFigures) row(line string) (string, error) {
 	r, err := f.find(w, m[3])
 	if err != nil {
 		return "", err
+	}
+	first, err := f.find(w, w.baselines[0])
+	if cells := singleRunCells(r, first); cells != "" || err != nil {
+		return m[1] + cells, err
 	}
 	ratios := strings.Count(m[4], "|") - 2
 	if ratios < 1 || ratios > len(w.baselines) {

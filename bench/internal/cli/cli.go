@@ -43,3 +43,6 @@ func Parse(flags *flag.FlagSet, args []string) error {
 	}
 	return nil
 }
+
+// Rates has the rate of each run, by variant.
+type Rates map[string][]float64

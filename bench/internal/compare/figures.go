@@ -2,18 +2,28 @@ package compare
 
 import (
 	"context"
+	"maps"
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/capbus/gocap/bench/internal/cli"
+	"github.com/capbus/gocap/bench/internal/sagas"
+	"github.com/capbus/gocap/bench/internal/workers"
 )
 
-// RunFigures measures all figures of the README. Its budget is too long to cut a run.
+// RunFigures measures all published figures. Its budget is too long to cut a run.
 func RunFigures(ctx context.Context, args []string) error {
-	return Run(ctx, append([]string{"-stages=figures", "-runs=5", "-budget=24h"}, args...))
+	return Run(ctx, append([]string{"-stages=figures", "-out=results.json", "-runs=5", "-budget=24h"}, args...))
 }
 
-// readmeFigures shortens other stages, so that five runs of all of them fit into about eight minutes on two cores.
+// readmeFigures shortens other stages, so that all of them fit into about a quarter of an hour on two cores.
 func readmeFigures(o options) []scenario {
+	crowd := []load{{clients: 200, duration: 20 * time.Second}}
+	latency := latencyDirect(o)[0].only("raw with an inbox", "gocap", "river tuned", "river")
+	latency.most = 1
+	eightWriters := slices.DeleteFunc(publishPostgres(o), func(sc scenario) bool { return sc.workers != 8 })
 	return []scenario{
 		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap"),
 		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap"),
@@ -22,7 +32,30 @@ func readmeFigures(o options) []scenario {
 		transaction(o)[0].sized(3000).only("by hand, pipelined", "gocap on pgx", "gocap"),
 		batches(o)[0].sized(12_000).only(raw, "gocap", "gocap, shared transaction"),
 		relayRabbit(o)[0].sized(12_000),
+		eightWriters[0].only(raw, "gocap"), publishMySQL(o)[0], publishMySQL(o)[1],
+		peakRows(o, "postgres", crowd)[0], peakRows(o, onMySQL, crowd)[0], peakRows(o, onOwnPool, crowd)[0],
+		oneKey(o)[0].sized(2000), busyKey(o)[0].sized(5000),
+		latency, orderedInstances(o)[0], cost(o)[0], largeMessages(o)[0],
+		{stage: "saga", storage: "postgres", transport: "rabbitmq quorum", baseline: "by hand", external: func(ctx context.Context, args []string) (cli.Rates, error) {
+			return sagas.Measure(ctx, append(args, "-rabbitmq", o.amqp, "-limit=24h"))
+		}},
+		{stage: "workers", storage: "postgres", transport: "in process", baseline: "started with 16", external: workers.Measure},
 	}
+}
+
+func (sc scenario) measureExternal(ctx context.Context, o options, book *results) error {
+	rates, err := sc.external(ctx, []string{"-postgres", o.postgres})
+	if err != nil {
+		return err
+	}
+	got := map[string][]measure{}
+	for _, name := range slices.Sorted(maps.Keys(rates)) {
+		sc.variants = append(sc.variants, variant{name: name})
+		for _, rate := range rates[name] {
+			got[name] = append(got[name], measure{rate: rate})
+		}
+	}
+	return book.put(sc.entries(o.payload, len(rates[sc.baseline]), got))
 }
 
 // sized gives the first variant this many messages, and scales the other variants in proportion.

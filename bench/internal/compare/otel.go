@@ -15,7 +15,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
-	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -53,7 +52,6 @@ func otelOverhead(o options) []scenario {
 type otelWork struct {
 	perTx    int  // messages
 	business bool // it also inserts an order, as in the stage "whole"
-	cipher   encryption.Cipher
 }
 
 // addFixedTraceparent shows what carrying a W3C header costs without any instrumentation.
@@ -83,7 +81,7 @@ func otelBus(w otelWork, instrument func(context.Context, *site, *cap.Bus) error
 			handled.Load().add(1)
 			return nil
 		}))
-		o.DefaultGroupName, o.Encryption = s.group(), w.cipher
+		o.DefaultGroupName = s.group()
 		bus, err := cap.New(o)
 		if err == nil {
 			err = instrument(ctx, s, bus)

@@ -29,8 +29,7 @@ type service struct {
 	tables *gormstore.Store
 	bus    *cap.Bus // the instance that publishes
 
-	adjust  func(*cap.Options) // changes the options of each instance; may be nil
-	tenants int                // see useTenants
+	adjust func(*cap.Options) // changes the options of each instance; may be nil
 }
 
 // workload makes a variant of a function that starts its own instances.
@@ -66,9 +65,7 @@ func (s *service) publish(ctx context.Context, keys int, topics ...string) error
 			if keys > 0 {
 				msgs[i].Opts = []cap.PublishOption{cap.WithKey(strconv.Itoa((first + i) % keys))}
 			}
-			if s.tenants > 0 {
-				msgs[i].Opts = append(msgs[i].Opts, cap.WithHeader(tenantHeader, strconv.Itoa((first+i)%s.tenants)))
-			}
+
 		}
 		if err := s.bus.PublishMany(ctx, cap.NoTx, msgs...); err != nil {
 			return err
@@ -171,20 +168,6 @@ func slowNeighbor(o options) []scenario {
 		err = fast.wait(ctx)
 		return measure{messages: s.messages, p50: time.Since(begun)}, err
 	})})
-}
-
-func orderedKeys(o options) []scenario {
-	over := func(keys int) setup {
-		return workload(func(ctx context.Context, s *service) (measure, error) {
-			t := newTally(s.messages)
-			if err := s.addInstances(ctx, 1, subscribe.To(topic, sleeping(0, t), subscribe.Ordered())); err != nil {
-				return measure{}, err
-			}
-			return s.throughput(ctx, t, keys, topic)
-		})
-	}
-	return onRabbit(o, "ordering keys", 0, variant{"no key", 10_000, over(0)},
-		variant{"1 key", 1000, over(1)}, variant{"10 keys", 4000, over(10)}, variant{"1,000 keys", 10_000, over(1000)})
 }
 
 func largeMessages(o options) []scenario {

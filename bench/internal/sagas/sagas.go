@@ -29,6 +29,7 @@ import (
 const inFlight = 128
 
 type benchmark struct {
+	results                 cli.Rates
 	orders, rounds, waiting int
 	limit                   time.Duration
 	flows                   []flow
@@ -37,8 +38,16 @@ type benchmark struct {
 }
 
 // Run runs the subcommand.
-func Run(ctx context.Context, args []string) (err error) {
-	b := benchmark{flows: flows(), slots: make(chan struct{}, inFlight)}
+func Run(ctx context.Context, args []string) error { return measureInto(ctx, args, cli.Rates{}) }
+
+// Measure is Run, and also returns the rates.
+func Measure(ctx context.Context, args []string) (cli.Rates, error) {
+	rates := cli.Rates{}
+	return rates, measureInto(ctx, args, rates)
+}
+
+func measureInto(ctx context.Context, args []string, results cli.Rates) (err error) {
+	b := benchmark{results: results, flows: flows(), slots: make(chan struct{}, inFlight)}
 	flags := flag.NewFlagSet("saga", flag.ExitOnError)
 	dsn := flags.String("postgres", cli.Postgres(), "URL of PostgreSQL")
 	broker := flags.String("rabbitmq", cli.RabbitMQ(), "URL of RabbitMQ")
@@ -126,6 +135,7 @@ func (b *benchmark) compare(ctx context.Context, deadline time.Time) error {
 	}
 	fmt.Println("| Flow | Orders a second | Against by hand | Rounds |\n|---|---|---|---|")
 	for i, f := range b.flows {
+		b.results[f.title] = rates[i]
 		fmt.Printf("| %s | %.0f | %.2f | %.0f |\n", f.title, median(rates[i]), median(rates[i])/median(rates[0]), rates[i])
 	}
 	return nil

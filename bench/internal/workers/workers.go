@@ -33,12 +33,21 @@ const (
 )
 
 type benchmark struct {
+	results cli.Rates
 	store   storage.Storage
 	handled atomic.Int64
 }
 
 // Run runs the subcommand.
-func Run(ctx context.Context, args []string) (err error) {
+func Run(ctx context.Context, args []string) error { return measureInto(ctx, args, cli.Rates{}) }
+
+// Measure is Run, and also returns the rates.
+func Measure(ctx context.Context, args []string) (cli.Rates, error) {
+	rates := cli.Rates{}
+	return rates, measureInto(ctx, args, rates)
+}
+
+func measureInto(ctx context.Context, args []string, results cli.Rates) (err error) {
 	flags := flag.NewFlagSet("workers", flag.ExitOnError)
 	dsn := flags.String("postgres", cli.Postgres(), "URL of PostgreSQL")
 	if err := cli.Parse(flags, args); err != nil {
@@ -58,7 +67,7 @@ func Run(ctx context.Context, args []string) (err error) {
 	if err := store.DB().Exec("CREATE SCHEMA " + schema).Error; err != nil {
 		return err
 	}
-	b := &benchmark{store: store}
+	b := &benchmark{results: results, store: store}
 	if err := b.withBus(ctx, few, func(bus *cap.Bus) error { return publishBacklog(ctx, bus) }); err != nil {
 		return err
 	}
@@ -128,6 +137,9 @@ func (b *benchmark) raise(ctx context.Context, reference float64) error {
 	}
 	took := time.Since(begun)
 	after := b.rate(window)
+	b.results["started with 2"] = []float64{before}
+	b.results["started with 16"] = []float64{reference}
+	b.results["raised to 16"] = []float64{after}
 	fmt.Println("| Workers | Messages a second |\n|---|---|")
 	fmt.Printf("| Started with %d | %.0f |\n| Started with %d | %.0f |\n", few, before, many, reference)
 	fmt.Printf("| Raised from %d to %d, after %.0f s | %.0f |\n", few, many, took.Seconds(), after)
