@@ -110,7 +110,7 @@ type Bulk struct {
 	// ConfirmReplay allows Replay to repeat work that has succeeded.
 	ConfirmReplay bool
 	// ForGroup restricts a Replay of published messages to one group, named with its prefix and
-	// without a version. Other groups drop them, except on gocap 0.3.0 or earlier and in other
+	// without a version. Other groups drop them, except in other
 	// frameworks. It needs a storage.Replayer. Defaults to every group.
 	ForGroup string
 	// Progress, if set, receives the result so far before each batch.

@@ -35,7 +35,7 @@ type Instance struct {
 	// Paused lists the groups that the instance has paused, for Bus.Pause or Operator.Pause.
 	Paused []string `json:"paused,omitempty"`
 	// BySubscription means that the instance obeys Operator.PauseSubscription and records the activity in
-	// SubscriptionStats. Instances of 0.8.0 and earlier do neither.
+	// SubscriptionStats.
 	BySubscription bool `json:"by_subscription,omitempty"`
 	// PausedSubscriptions lists the subscriptions that it has paused.
 	PausedSubscriptions []SubscriptionID `json:"paused_subscriptions,omitempty"`
@@ -59,7 +59,7 @@ type Instance struct {
 	// Publishes lists the topics that the instance has published, sorted and at most MaxPublishes.
 	Publishes []string `json:"publishes,omitempty"`
 
-	// Instances of 0.9.0 and earlier report none of the following fields.
+	// During an upgrade, an instance may report none of the following fields; see docs/upgrading.md.
 
 	// States has an entry for each subscription.
 	States []SubscriptionState `json:"states,omitempty"`
@@ -132,8 +132,7 @@ type Subscription struct {
 	Concurrency int    `json:"concurrency"` // the workers that the program gives it
 	Ordered     bool   `json:"ordered,omitempty"`
 	BrokerRetry bool   `json:"broker_retry,omitempty"`
-	// SagaDefinition is the sagastate.Saga.Definition of a coordinator. Instances of 0.2.0 do
-	// not report it.
+	// SagaDefinition is the sagastate.Saga.Definition of a coordinator, if its instance reports that.
 	SagaDefinition string `json:"saga_definition,omitempty"`
 	// Sequential is set beside Ordered for subscribe.Sequential.
 	Sequential bool `json:"sequential,omitempty"`

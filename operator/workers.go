@@ -73,7 +73,7 @@ func (s Subscription) Scalable() bool { return s.Pausable() && !s.Sequential }
 
 // SetWorkers gives a subscription 1 to MaxWorkers workers in each instance, across restarts, until opts.For has passed
 // or RestoreWorkers is called. It replaces an earlier change. Running handlers finish, and order and limits still hold.
-// Instances notice within five seconds, but those of 0.9.0 ignore it; Stats.Workers shows how many have applied it.
+// Instances notice within five seconds, and Stats.Workers shows how many have applied it.
 //
 // It can fail with ErrInvalid, ErrFixedWorkers or ErrNoMetadata, and with the errors that opts.Force overrides.
 func (o *Operator) SetWorkers(ctx context.Context, id SubscriptionID, workers int, opts WorkersOptions) (Result, error) {

@@ -66,7 +66,7 @@ func (c *Catalog) AddListing(ctx context.Context, p Product) error {
 func subscribeCatalog(catalog *Catalog) {
 	cap.Subscribe("product.added", catalog.AddListing,
 		subscribe.OrderedWith("products"), // order: messages with the same key run in sequence
-		subscribe.Timeout(10*time.Second), // timeout: the handler's context ends after this time
+		subscribe.Timeout(30*time.Second), // timeout: the handler's context ends after this time
 		subscribe.Concurrency(8),          // workers: up to eight keys are handled at once
 	)
 }
