@@ -5,11 +5,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 )
 
@@ -202,20 +202,8 @@ func sqlite() *dialect {
 // isContended finds in the error of an insert that others want the same key: a
 // lock was waited for too long, or by several that wait for each other, as after
 // a rollback in MySQL. SQLSTATEs 55P03, 40P01 and 40001 of PostgreSQL, 1020, 1205
-// and 1213 of MySQL and MariaDB. It goes by the shape of MySQL's error, which has no
-// method that returns the number, so that no driver is linked.
+// and 1213 of MySQL and MariaDB.
 func isContended(err error) bool {
-	var state interface{ SQLState() string }
-	if errors.As(err, &state) {
-		return slices.Contains([]string{"55P03", "40P01", "40001"}, state.SQLState())
-	}
-	for ; err != nil; err = errors.Unwrap(err) {
-		v := reflect.ValueOf(err)
-		if v.Kind() == reflect.Pointer && !v.IsNil() && v.Elem().Kind() == reflect.Struct {
-			if n := v.Elem().FieldByName("Number"); n.Kind() == reflect.Uint16 {
-				return n.Uint() == 1020 || n.Uint() == 1205 || n.Uint() == 1213
-			}
-		}
-	}
-	return false
+	number, _, _ := dberror.MySQL(err)
+	return slices.Contains([]string{"55P03", "40P01", "40001"}, dberror.Postgres(err)) || slices.Contains([]uint64{1020, 1205, 1213}, number)
 }

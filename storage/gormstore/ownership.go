@@ -9,6 +9,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/internal/gormctx"
 )
@@ -51,8 +52,7 @@ func (t *inboxTx) blame(err error) error {
 func (t *inboxTx) endedByStatement(err error) bool {
 	const noActiveTransaction = "25P01"
 	if t.s.caps.ErrorAbortsTx {
-		var reply interface{ SQLState() string }
-		return errors.As(err, &reply) && reply.SQLState() == noActiveTransaction
+		return dberror.Postgres(err) == noActiveTransaction
 	}
 	return t.guard.Enforced() && errors.Is(err, errGuard) && !dialect.IsTxDone(err) && t.s.d.IsTxEnded(err) && !t.s.d.IsConflict(err)
 }

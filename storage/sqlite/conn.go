@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -151,8 +152,8 @@ const (
 
 // hasCode reports whether err has the primary result code.
 func hasCode(err error, code int) bool {
-	var e interface{ Code() int }
-	return errors.As(err, &e) && e.Code()&0xff == code
+	found, ok := dberror.SQLite(err)
+	return ok && found == code
 }
 
 // isGeneric recognizes SQLITE_ERROR: the reply to a begin inside a transaction, and

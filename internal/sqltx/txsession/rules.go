@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 	"github.com/capbus/gocap/storage"
 )
@@ -42,11 +43,10 @@ type Postgres struct{}
 
 // Effect implements Rules.
 func (Postgres) Effect(_ context.Context, _ storage.Execer, err error) Effect {
-	var reply interface{ SQLState() string }
-	switch {
-	case !errors.As(err, &reply):
+	switch dberror.Postgres(err) {
+	case "":
 		return Unharmed
-	case reply.SQLState() == "40001", reply.SQLState() == "40P01":
+	case "40001", "40P01":
 		return Conflict
 	}
 	return Aborted

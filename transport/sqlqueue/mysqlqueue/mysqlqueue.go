@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -52,9 +53,8 @@ func (mysqlDriver) Args(args []any) []any { return args }
 
 // Code is the number of the error.
 func (mysqlDriver) Code(err error) string {
-	var e *mysql.MySQLError
-	if errors.As(err, &e) {
-		return strconv.Itoa(int(e.Number))
+	if number, _, ok := dberror.MySQL(err); ok {
+		return strconv.FormatUint(number, 10)
 	}
 	return ""
 }

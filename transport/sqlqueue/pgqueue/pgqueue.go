@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/internal/sqltx/pgpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -47,14 +48,7 @@ func (pgxDriver) Args(args []any) []any {
 }
 
 // Code is the SQLSTATE.
-// https://www.postgresql.org/docs/current/errcodes-appendix.html
-func (pgxDriver) Code(err error) string {
-	var e interface{ SQLState() string }
-	if errors.As(err, &e) {
-		return e.SQLState()
-	}
-	return ""
-}
+func (pgxDriver) Code(err error) string { return dberror.Postgres(err) }
 
 func (pgxDriver) Connecting(err error) bool {
 	var connect *pgconn.ConnectError

@@ -5,30 +5,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"reflect"
 	"time"
 )
 
 // IsTxDone reports whether database/sql considers the transaction ended.
 func IsTxDone(err error) bool { return errors.Is(err, sql.ErrTxDone) }
-
-// ErrorStructs returns the structs among err and the errors it wraps, so that the
-// fields of a driver's error can be read without importing the driver.
-func ErrorStructs(err error) []reflect.Value {
-	var found []reflect.Value
-	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
-		found = append(found, v)
-	}
-	switch e := err.(type) { //nolint:errorlint // this walks the tree itself
-	case interface{ Unwrap() error }:
-		found = append(found, ErrorStructs(e.Unwrap())...)
-	case interface{ Unwrap() []error }:
-		for _, inner := range e.Unwrap() {
-			found = append(found, ErrorStructs(inner)...)
-		}
-	}
-	return found
-}
 
 // SlowPathTx marks the retry of a transaction after a SlowPathError.
 type SlowPathTx struct{ Conn }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -95,7 +96,7 @@ func (d *mysql) fillChunks(ctx context.Context, tx dialect.Conn, row dialect.Inb
 
 // noChunks reports whether the optional table is missing or closed to this user.
 func (d *mysql) noChunks(err error) bool {
-	number, _, _ := mysqlError(err)
+	number, _, _ := dberror.MySQL(err)
 	return number == mysqlNoTable || number == mysqlTableDenied
 }
 

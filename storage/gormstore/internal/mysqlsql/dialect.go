@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/internal/sqltx/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -86,7 +87,7 @@ func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL(mysqltx.CheckGua
 func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 	if d.hasInTransaction.Load() == nil {
 		_, err := tx.ExecContext(ctx, "DO @@in_transaction")
-		if number, _, _ := mysqlError(err); err != nil && number != mysqlUnknownVariable {
+		if number, _, _ := dberror.MySQL(err); err != nil && number != mysqlUnknownVariable {
 			return err
 		}
 		d.hasInTransaction.Store(new(err == nil))

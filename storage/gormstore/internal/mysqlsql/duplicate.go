@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -92,7 +93,7 @@ func (d *mysql) leavePlaceholder(ctx context.Context, tx storage.Execer, id stor
 func (d *mysql) deletePlaceholder(ctx context.Context, tx storage.Execer, id storage.ID, seq int64) (int64, error) {
 	if seq != 0 {
 		n, err := dialect.SQL("DELETE r FROM "+d.Tables().Published+" AS r"+mysqlBySeq+" WHERE seq = ? AND id = ?", seq, id[:]).Affected(ctx, tx)
-		if number, _, _ := mysqlError(err); number != mysqlColumnDenied {
+		if number, _, _ := dberror.MySQL(err); number != mysqlColumnDenied {
 			return n, err
 		}
 	}

@@ -3,10 +3,9 @@ package mysqlsql
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
 
-	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 )
 
 // Errors of the server,
@@ -37,20 +36,8 @@ const (
 	mysqlRolledBackInGroup = 3101 // by another member of a replication group
 )
 
-// mysqlError extracts the error number and SQLSTATE by reflection, because importing
-// the driver would link it into every user's program.
-func mysqlError(err error) (number uint64, state string, ok bool) {
-	for _, v := range dialect.ErrorStructs(err) {
-		n, s := v.FieldByName("Number"), v.FieldByName("SQLState")
-		if n.Kind() == reflect.Uint16 && s.Kind() == reflect.Array && s.Type().Elem().Kind() == reflect.Uint8 {
-			return n.Uint(), fmt.Sprintf("%s", s.Interface()), true
-		}
-	}
-	return 0, "", false
-}
-
 func (d *mysql) IsTransient(err error) bool {
-	switch number, _, _ := mysqlError(err); number {
+	switch number, _, _ := dberror.MySQL(err); number {
 	case mysqlChangedSince, mysqlLockWait, mysqlLocksFull, mysqlDeadlock, mysqlXATimeout, mysqlXADeadlock, mysqlRolledBackInGroup:
 		return true
 	}
@@ -58,7 +45,7 @@ func (d *mysql) IsTransient(err error) bool {
 }
 
 func (d *mysql) IsConflict(err error) bool {
-	number, _, _ := mysqlError(err)
+	number, _, _ := dberror.MySQL(err)
 	return number == mysqlChangedSince || number == mysqlDeadlock || number == mysqlRolledBackInGroup
 }
 
@@ -80,14 +67,14 @@ func (d *mysql) IsBadData(err error) bool {
 		return true
 	}
 	const wrongEncoding, wrongValue, checkViolated = 1300, 1366, 3819
-	number, state, ok := mysqlError(err)
+	number, state, ok := dberror.MySQL(err)
 	return ok && (strings.HasPrefix(state, "22") || strings.HasPrefix(state, "23") ||
 		number == wrongEncoding || number == wrongValue || number == checkViolated)
 }
 
 // IsDuplicate: a statement that fails for it is undone alone.
 func (d *mysql) IsDuplicate(err error) bool {
-	number, _, _ := mysqlError(err)
+	number, _, _ := dberror.MySQL(err)
 	if number != mysqlDuplicate && number != mysqlDuplicateNamed {
 		return false
 	}
@@ -96,13 +83,13 @@ func (d *mysql) IsDuplicate(err error) bool {
 }
 
 func (d *mysql) IsServerError(err error) bool {
-	_, _, ok := mysqlError(err)
+	_, _, ok := dberror.MySQL(err)
 	return ok
 }
 
 // IsTxEnded: mysqlOutOfRange is what inTransaction makes of it.
 func (d *mysql) IsTxEnded(err error) bool {
-	switch number, _, _ := mysqlError(err); number {
+	switch number, _, _ := dberror.MySQL(err); number {
 	case mysqlChangedSince, mysqlLocksFull, mysqlDeadlock, mysqlNoSavepoint, mysqlOutOfRange, mysqlXATimeout, mysqlXADeadlock,
 		mysqlRolledBackInGroup:
 		return true
@@ -111,11 +98,11 @@ func (d *mysql) IsTxEnded(err error) bool {
 }
 
 func (d *mysql) IsMissingTable(err error) bool {
-	number, _, _ := mysqlError(err)
+	number, _, _ := dberror.MySQL(err)
 	return number == mysqlNoTable
 }
 
 func (d *mysql) IsDenied(err error) bool {
-	number, _, _ := mysqlError(err)
+	number, _, _ := dberror.MySQL(err)
 	return number == mysqlTableDenied || number == mysqlDatabaseDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx
 }

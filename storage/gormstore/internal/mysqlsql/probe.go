@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/internal/sqltx/mysqltx"
 	"github.com/capbus/gocap/storage"
 )
@@ -16,7 +17,7 @@ func (d *mysql) ProbeTx(ctx context.Context, tx storage.Execer) error {
 	if err == nil {
 		_, err = tx.ExecContext(ctx, mysqltx.CheckProbe)
 	}
-	switch number, _, _ := mysqlError(err); number {
+	switch number, _, _ := dberror.MySQL(err); number {
 	case mysqlCannotPrepare: // a wrapper prepares every statement
 		return d.probeWithoutSavepoint(ctx, tx)
 	case mysqlNoSavepoint: // another goroutine may have released it
@@ -45,7 +46,7 @@ func (d *mysql) probeWithoutSavepoint(ctx context.Context, tx storage.Execer) er
 	if err == nil {
 		return errEndedByServer
 	}
-	if number, _, _ := mysqlError(err); number == mysqlInTransaction {
+	if number, _, _ := dberror.MySQL(err); number == mysqlInTransaction {
 		return nil
 	}
 	return err
@@ -63,7 +64,7 @@ func endedIf(ctx context.Context, tx storage.Execer, condition string) error {
 // return rows. The LIMIT overrides the session's sql_select_limit.
 func holds(ctx context.Context, tx storage.Execer, condition string) (bool, error) {
 	_, err := tx.ExecContext(ctx, "SELECT ~0 + ("+condition+") LIMIT 1")
-	if number, _, _ := mysqlError(err); number == mysqlOutOfRange {
+	if number, _, _ := dberror.MySQL(err); number == mysqlOutOfRange {
 		return true, nil
 	}
 	return false, err

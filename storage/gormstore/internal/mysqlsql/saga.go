@@ -3,6 +3,7 @@ package mysqlsql
 import (
 	"strings"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -29,7 +30,7 @@ func (d *mysql) Sagas() dialect.SagaSyntax {
 		Table: table, ForUpdate: " FOR UPDATE", NoWait: " NOWAIT", DeleteLimit: true, StatusRange: true, InTx: d.inTransaction,
 		Create: func() string { return "CREATE TABLE IF NOT EXISTS " + table + sagaColumns },
 		IsDuplicate: func(err error) bool {
-			number, _, _ := mysqlError(err)
+			number, _, _ := dberror.MySQL(err)
 			return number == mysqlDuplicate || number == mysqlDuplicateNamed
 		},
 	}

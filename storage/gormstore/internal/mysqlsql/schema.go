@@ -13,6 +13,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -97,7 +98,7 @@ type idempotentConn struct{ dialect.Conn }
 
 func (r *idempotentConn) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	res, err := r.Conn.ExecContext(ctx, query, args...)
-	switch number, _, _ := mysqlError(err); number {
+	switch number, _, _ := dberror.MySQL(err); number {
 	case mysqlColumnThere, mysqlKeyThere, mysqlNotThere:
 		return res, nil
 	}

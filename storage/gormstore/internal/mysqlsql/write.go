@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -174,7 +175,7 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 // insertReceived runs inboxInsert and explains its deliberate overflow.
 func (d *mysql) insertReceived(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow) (int64, error) {
 	n, err := d.inboxInsert(rows).Affected(ctx, tx)
-	if number, _, _ := mysqlError(err); number == mysqlOutOfRange {
+	if number, _, _ := dberror.MySQL(err); number == mysqlOutOfRange {
 		return 0, fmt.Errorf("the row conflicts with a different message in a unique index of %s: %w", d.Tables().Received, err)
 	}
 	return n, err

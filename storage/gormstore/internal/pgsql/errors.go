@@ -1,27 +1,16 @@
 package pgsql
 
 import (
-	"errors"
 	"strings"
 
-	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 )
 
 // pgDenied is the SQLSTATE for a missing privilege.
 const pgDenied = "42501"
 
-// Classes and codes of SQLSTATE,
-// https://www.postgresql.org/docs/current/errcodes-appendix.html.
-func sqlState(err error) string {
-	var e interface{ SQLState() string }
-	if !errors.As(err, &e) {
-		return ""
-	}
-	return e.SQLState()
-}
-
 func (d *postgres) IsTransient(err error) bool {
-	switch sqlState(err) {
+	switch dberror.Postgres(err) {
 	case "40001", "40P01", "55P03": // serialization failure, deadlock, lock not available
 		return true
 	case "23505":
@@ -33,13 +22,13 @@ func (d *postgres) IsTransient(err error) bool {
 }
 
 func (d *postgres) IsConflict(err error) bool {
-	state := sqlState(err)
+	state := dberror.Postgres(err)
 	return state == "40001" || state == "40P01" // serialization failure, deadlock
 }
 
 func (d *postgres) IsSeqTaken(err error) bool {
 	_, constraint := violated(err)
-	return sqlState(err) == "23505" && strings.HasSuffix(constraint, "_pkey")
+	return dberror.Postgres(err) == "23505" && strings.HasSuffix(constraint, "_pkey")
 }
 
 // userConstraint reports whether err names a constraint that the application has
@@ -51,7 +40,7 @@ func (d *postgres) userConstraint(err error) bool {
 
 // violated returns the constraint that err names. The fields are those of pgx and of lib/pq.
 func violated(err error) (table, constraint string) {
-	for _, v := range dialect.ErrorStructs(err) {
+	for _, v := range dberror.Structs(err) {
 		for _, suffix := range []string{"Name", ""} {
 			if f := v.FieldByName("Table" + suffix); f.IsValid() {
 				return f.String(), v.FieldByName("Constraint" + suffix).String()
@@ -62,7 +51,7 @@ func violated(err error) (table, constraint string) {
 }
 
 func (d *postgres) IsBadData(err error) bool {
-	switch st := sqlState(err); {
+	switch st := dberror.Postgres(err); {
 	case d.IsTransient(err):
 		return false
 	case strings.HasPrefix(st, "22"), strings.HasPrefix(st, "23"), st == "54000": // data, integrity, index row too large
@@ -74,10 +63,10 @@ func (d *postgres) IsBadData(err error) bool {
 // IsDuplicate: the inserts skip what is there.
 func (d *postgres) IsDuplicate(error) bool { return false }
 
-func (d *postgres) IsServerError(err error) bool { return sqlState(err) != "" }
+func (d *postgres) IsServerError(err error) bool { return dberror.Postgres(err) != "" }
 
 func (d *postgres) IsTxEnded(err error) bool {
-	switch sqlState(err) {
+	switch dberror.Postgres(err) {
 	case "25P02", "25P01", "25P03": // failed transaction, none, idle for too long
 		return true
 	}
@@ -85,8 +74,8 @@ func (d *postgres) IsTxEnded(err error) bool {
 }
 
 func (d *postgres) IsMissingTable(err error) bool {
-	state := sqlState(err)
+	state := dberror.Postgres(err)
 	return state == "42P01" || state == "3F000" // undefined table, schema
 }
 
-func (d *postgres) IsDenied(err error) bool { return sqlState(err) == pgDenied }
+func (d *postgres) IsDenied(err error) bool { return dberror.Postgres(err) == pgDenied }

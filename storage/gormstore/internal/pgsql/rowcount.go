@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -25,5 +26,5 @@ func (d *postgres) RequireRows(update dialect.Query, n int) dialect.Query {
 }
 
 func (d *postgres) IsWrongRowCount(err error) bool {
-	return sqlState(err) == "22P02" && strings.Contains(err.Error(), wrongRowCount) // invalid text representation
+	return dberror.Postgres(err) == "22P02" && strings.Contains(err.Error(), wrongRowCount) // invalid text representation
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -72,7 +73,7 @@ func (d *postgres) addTenants(ctx context.Context, c dialect.Conn, inspect diale
 	if err == nil {
 		_, err = c.ExecContext(ctx, d.TenantDDL().Index)
 	}
-	if code := sqlState(err); code == "42701" || code == "42P07" { // duplicate column, duplicate index
+	if code := dberror.Postgres(err); code == "42701" || code == "42P07" { // duplicate column, duplicate index
 		return dialect.ErrMigrating
 	}
 	return err

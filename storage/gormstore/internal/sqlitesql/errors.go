@@ -1,10 +1,9 @@
 package sqlitesql
 
 import (
-	"errors"
 	"strings"
 
-	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/internal/sqltx/dberror"
 )
 
 // Result codes of SQLite, https://www.sqlite.org/rescode.html; the low byte is
@@ -18,28 +17,13 @@ const (
 	sqliteMismatch   = 20
 )
 
-// sqliteCode finds the primary result code in an error. The drivers based on
-// modernc.org/sqlite have a method for it; mattn/go-sqlite3 has fields.
-func sqliteCode(err error) (int, bool) {
-	var e interface{ Code() int }
-	if errors.As(err, &e) {
-		return e.Code() & 0xff, true
-	}
-	for _, v := range dialect.ErrorStructs(err) {
-		if code := v.FieldByName("Code"); code.CanInt() && v.FieldByName("ExtendedCode").CanInt() {
-			return int(code.Int() & 0xff), true
-		}
-	}
-	return 0, false
-}
-
 func (d *sqlite) IsTransient(err error) bool {
-	code, ok := sqliteCode(err)
+	code, ok := dberror.SQLite(err)
 	return ok && (code == sqliteBusy || code == sqliteLocked)
 }
 
 func (d *sqlite) IsBadData(err error) bool {
-	code, ok := sqliteCode(err)
+	code, ok := dberror.SQLite(err)
 	return ok && (code == sqliteTooBig || code == sqliteConstraint || code == sqliteMismatch)
 }
 
@@ -47,20 +31,20 @@ func (d *sqlite) IsBadData(err error) bool {
 func (d *sqlite) IsDuplicate(error) bool { return false }
 
 func (d *sqlite) IsServerError(err error) bool {
-	_, ok := sqliteCode(err)
+	_, ok := dberror.SQLite(err)
 	return ok
 }
 
 // IsTxEnded: a statement that needs a transaction, such as ROLLBACK or RELEASE, says
 // so with the generic code.
 func (d *sqlite) IsTxEnded(err error) bool {
-	code, ok := sqliteCode(err)
+	code, ok := dberror.SQLite(err)
 	return ok && code == sqliteGeneric
 }
 
 // IsMissingTable: there is no code of its own for it.
 func (d *sqlite) IsMissingTable(err error) bool {
-	code, ok := sqliteCode(err)
+	code, ok := dberror.SQLite(err)
 	return ok && code == sqliteGeneric && strings.Contains(err.Error(), "no such table: ")
 }
 
