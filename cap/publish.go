@@ -14,7 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/standby"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
@@ -235,7 +235,7 @@ func (b *Bus) writeOnce(ctx context.Context, f func(w storage.Writer, tx Tx) err
 	}
 	if err = f(tx, nil); err == nil {
 		err = tx.Commit()
-	} else if errors.Is(err, pgstandby.ErrUnconfirmed) { // the commit stores no message, and waits for the standby
+	} else if errors.Is(err, standby.ErrUnconfirmed) { // the commit stores no message, and waits for the standby
 		err = cmp.Or(tx.Commit(), err)
 	}
 	if err != nil {

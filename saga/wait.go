@@ -10,7 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/standby"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -42,7 +42,7 @@ func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State
 
 // getConfirmed is Get, but returns a state that ends a Wait only when a failover cannot undo it.
 func (d Definition[D]) getConfirmed(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
-	var read pgstandby.Read
+	var read standby.Read
 	state, err := d.Get(read.Context(ctx), bus, id)
 	if err != nil || !read.Unconfirmed || !state.Status.Finished() && state.Status != NeedsAttention {
 		return state, err

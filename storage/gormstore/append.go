@@ -10,8 +10,8 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/standby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -166,7 +166,7 @@ func (w *writer) insert(ctx context.Context, avoider dialect.DuplicateAvoider, r
 	case err != nil:
 		return n, w.s.afterCollision(ctx, storage.Outbox, err)
 	case unconfirmed:
-		return n, fmt.Errorf("%w%.0w", storage.ErrDuplicate, pgstandby.ErrUnconfirmed)
+		return n, fmt.Errorf("%w%.0w", storage.ErrDuplicate, standby.ErrUnconfirmed)
 	case n < int64(len(recs)):
 		return n, storage.ErrDuplicate
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/capbus/gocap/internal/sagabatch"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/standby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -88,7 +88,7 @@ func (s *Store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRec
 
 // Sagas implements storage.SagaStore.
 func (s *Store) Sagas(ctx context.Context, q storage.SagaQuery) ([][]byte, error) {
-	read := pgstandby.ReadFrom(ctx)
+	read := standby.ReadFrom(ctx)
 	if read == nil || s.err != nil {
 		return readSagas[[]byte](ctx, s, dialect.SagaSQL.List, q)
 	}

@@ -8,7 +8,6 @@ package pgstandby
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"strconv"
 	"time"
 
@@ -23,9 +22,6 @@ const Configured = `(current_setting('synchronous_standby_names') <> '' AND NOT 
 // table. Its message is rolled back, so logical decoding does not show it.
 const Barrier = `DO $$BEGIN PERFORM pg_catalog.pg_logical_emit_message(true, 'gocap', ''::text); RAISE SQLSTATE 'CAP00';` +
 	` EXCEPTION WHEN SQLSTATE 'CAP00' THEN NULL; END$$`
-
-// ErrUnconfirmed accompanies storage.ErrDuplicate after a Barrier. The duplicate is certain once the transaction has committed.
-var ErrUnconfirmed = errors.New("the standby may lack the existing row")
 
 // Pool runs a query outside the caller's transaction.
 type Pool interface {
@@ -69,25 +65,4 @@ func Inserted(count int64, n int) (inserted int64, unconfirmed bool) {
 		return count - int64(n) - 1, true
 	}
 	return count, false
-}
-
-// Read passes through a context to a storage, for a caller that needs a barrier only after some results.
-type Read struct {
-	// Confirm asks the storage for a result that the standby has.
-	Confirm bool
-	// Unconfirmed is set by the storage if the standby may lack the result.
-	Unconfirmed bool
-}
-
-type readKey struct{}
-
-// Context returns the context for one call of the storage.
-func (r *Read) Context(ctx context.Context) context.Context {
-	return context.WithValue(ctx, readKey{}, r)
-}
-
-// ReadFrom returns the Read of a context, or nil.
-func ReadFrom(ctx context.Context) *Read {
-	r, _ := ctx.Value(readKey{}).(*Read)
-	return r
 }
