@@ -89,7 +89,7 @@ linters:
       - path: ^(cap|internal)/
         linters: [staticcheck]
         text: "SA1019: .*processor\\."
-      # So is the wiring of package subscribe, which the consumer's tests use as the bus does.
+      # The consumer's tests use the deprecated wiring of package subscribe, which keeps it tested.
       - path: ^internal/consumer/.*_test\.go$
         linters: [staticcheck]
         text: "SA1019: .*subscribe\\."

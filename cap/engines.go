@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/fanout"
+	"github.com/capbus/gocap/internal/hidden"
 	"github.com/capbus/gocap/internal/monitor"
 	"github.com/capbus/gocap/internal/schedule"
 	"github.com/capbus/gocap/internal/tenant"
@@ -177,7 +178,6 @@ func (b *Bus) hasDefaultRetries() bool {
 		b.opts.FailedRetryCount == defaults.FailedRetryCount && b.opts.ImmediateRetries == defaults.ImmediateRetries
 }
 
-//nolint:staticcheck // the wiring of package subscribe is deprecated for applications only
 func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	o := b.opts
 	policy := engine.Policy{
@@ -188,10 +188,9 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	if keepWhole < 0 {
 		keepWhole = 24 * time.Hour // the inbox needs its rows to know what was handled
 	}
-	c, err := subscribe.NewConsumer(subscribe.ConsumerConfig{
-		Storage: o.Storage, Transport: o.Transport, Keeper: e.handling, Also: e.otherRenewers(storage.Inbox), Log: b.log,
-		Codec: o.Codec, Subscriptions: subs, Middleware: o.Middleware,
-		Advice: &b.advice, MaxBodySize: o.MaxReceivedBodySize, MaxHeaders: o.MaxReceivedHeaders,
+	cfg := consumer.Config{
+		Storage: o.Storage, Transport: o.Transport, Renewer: e.handling, OtherVersions: e.otherRenewers(storage.Inbox), Log: b.log,
+		Codec: o.Codec, Advice: &b.advice, MaxBodySize: o.MaxReceivedBodySize, MaxHeaders: o.MaxReceivedHeaders,
 		ValidateMessages: o.ValidateMessages, MapForeign: o.MapForeign,
 		Version: o.Version, DefaultGroup: o.DefaultGroupName, GroupPrefix: o.GroupNamePrefix, TopicPrefix: o.TopicNamePrefix,
 		Policy: policy, Callback: b.callback(gocap.Subscribe), KeepDone: cmp.Or(o.KeepOnlyIDsFor, keepWhole),
@@ -199,18 +198,16 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Receivers: o.ConsumerCount, Concurrency: o.Concurrency, BatchSize: o.BatchSize, Timeout: o.HandlerTimeout,
 		UnhandledAfter: o.UnhandledAfter, RetryUndecodableFor: o.RetryUndecodableFor, AdoptInterval: o.FallbackWindow / 3,
 		Probation: o.FallbackWindow, TxHold: o.FallbackWindow / 2, MaxInFlightBytes: o.MaxInFlightBytes,
-		MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock, Trace: o.HandleTrace,
-		Settings: consumer.Settings{
-			TenantHeader: o.TenantHeader, Compact: o.KeepOnlyIDsFor > 0, KeepWhole: keepWhole, SpareWorkers: b.spareWorkers,
-			Served: b.monitor.ServedSubscriptions, Now: b.now, PollInterval: o.PollInterval, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
-			ForeignTopics: o.ForeignTopics, DefaultRetries: b.hasDefaultRetries(),
-		},
-	})
-	if err != nil {
+		MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock,
+		TenantHeader: o.TenantHeader, Compact: o.KeepOnlyIDsFor > 0, KeepWhole: keepWhole, SpareWorkers: b.spareWorkers,
+		Served: b.monitor.ServedSubscriptions, Now: b.now, PollInterval: o.PollInterval, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
+		ForeignTopics: o.ForeignTopics, DefaultRetries: b.hasDefaultRetries(),
+	}
+	if err := hidden.Of(o.Registry).Compile(&cfg, subs, o.Middleware, o.HandleTrace); err != nil {
 		return err
 	}
-	e.consumer = c.Consumer
-	b.pollInbox(e)
+	e.consumer = consumer.New(cfg)
+	b.pollInbox(e, cfg.Trace.GuardedTakenOver(b.log))
 	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
 	e.unroutable = &unroutable.Tracker{Prefix: o.TopicNamePrefix, Optional: o.OptionalTopics}
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{

@@ -8,7 +8,6 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/subscribe"
 )
 
 // otherVersion is this bus as an owner of rows of another version
@@ -41,17 +40,15 @@ func (b *Bus) instance(box storage.Box, version string) storage.Instance {
 
 // pollInbox makes the pollers of the inbox rows of the bus's own version. The dispatcher
 // makes those of the outbox.
-//
-//nolint:staticcheck // the wiring of package subscribe is deprecated for applications only
-func (b *Bus) pollInbox(e *engines) {
+func (b *Bus) pollInbox(e *engines, takenOver func(context.Context, []*storage.Record)) {
 	o := b.opts
 	e.handleRetry, e.handleOrder = b.newPollers(pollTarget{
 		renewer: e.handling, inFlight: e.consumer.Hand(), rows: e.consumer, keys: keyTaker{e.consumer, e.consumer.KeyRoom},
-		takenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log), behind: e.consumer.SetBehind,
+		takenOver: takenOver, behind: e.consumer.SetBehind,
 	})
 	e.consumer.Share(consumer.Sharing{
 		MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned,
-		PollKeys: e.pollKeys, KeysWait: e.handleOrder.KeysWait, TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
+		PollKeys: e.pollKeys, KeysWait: e.handleOrder.KeysWait, TakenOver: takenOver,
 	})
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.consumer.OnKeys(e.handleOrder)

@@ -14,7 +14,7 @@ import (
 )
 
 // advise warns of settings that are valid, but hardly what was meant.
-func (c *ConsumerConfig) advise(s Subscription) {
+func (c *routeBuilder) advise(s Subscription) {
 	of := " of subscription " + s.String()
 	c.Advice.Name("topic"+of, s.topic)
 	c.Advice.Duration("Timeout"+of, s.timeout)
@@ -50,7 +50,7 @@ func (c *ConsumerConfig) advise(s Subscription) {
 // renameNoteLife is how long Health lists a renamed field after its last sampled body.
 const renameNoteLife = time.Hour
 
-func (c *ConsumerConfig) adviseOnRename(s Subscription, r payload.Rename) {
+func (c *routeBuilder) adviseOnRename(s Subscription, r payload.Rename) {
 	const text = "messages no longer have a field of the handler's struct, which is now zero, and have a new one instead; " +
 		"if the publisher has renamed it, correct the struct and the data that was handled since"
 	attrs := []any{slog.String("subscription", s.String()), slog.String("topic", r.Topic), slog.String("field", r.From), slog.String("new_field", r.To)}

@@ -31,13 +31,13 @@ func defaultSharing() engine.Batching {
 // sharesByDefault reports whether s shares transactions without SharedTx. Middleware may have effects
 // that a rollback would repeat, a limit counts transactions, and an isolation level makes them conflict.
 // A circuit breaker would see the results in another order, which can open it.
-func (c *ConsumerConfig) sharesByDefault(s Subscription) bool {
+func (c *routeBuilder) sharesByDefault(s Subscription) bool {
 	shares := func(x extension.Extension) bool {
 		sharer, ok := x.(extension.TxSharer)
 		return ok && sharer.SharesTx(c.Storage)
 	}
 	return slices.ContainsFunc(s.extensions, shares) && s.batching.Size == 0 &&
-		len(c.Middleware) == 0 && len(s.middleware) == 0 &&
+		len(c.middleware) == 0 && len(s.middleware) == 0 &&
 		len(s.limits()) == 0 && s.tenantConcurrency == 0 && s.isolation == sql.LevelDefault && s.breaker == nil
 }
 

@@ -81,11 +81,11 @@ func (s Subscription) checkFanout() error {
 }
 
 // addFanout makes the routes of Broadcast and Replies announce their rows.
-func (c *ConsumerConfig) addFanout(subs []Subscription, routes []consumer.Route) error {
+func (c *routeBuilder) addFanout(subs []Subscription, routes []consumer.Route) error {
 	tables, supported := fanout.Open(c.Storage, c.Log)
-	replies := fanout.NewReplies(tables, c.Settings.TenantHeader)
+	replies := fanout.NewReplies(tables, c.TenantHeader)
 	versions := []string{c.Version}
-	for _, other := range c.Also {
+	for _, other := range c.OtherVersions {
 		versions = append(versions, other.Version())
 	}
 	for i, s := range subs {
@@ -100,10 +100,10 @@ func (c *ConsumerConfig) addFanout(subs []Subscription, routes []consumer.Route)
 				rt.ReplyCodec = c.Codec
 			}
 		default:
-			stages, name := c.Keeper.Progress(), fmt.Sprintf("the broadcasts of subscription %s of group %s", s.name, s.group)
+			stages, name := c.Renewer.Progress(), fmt.Sprintf("the broadcasts of subscription %s of group %s", s.name, s.group)
 			b := fanout.NewBroadcast(fanout.BroadcastConfig{
 				Tables: tables, Versions: versions, Group: s.group, Name: s.name, Topic: s.topic, Missed: s.missed, Created: s.created,
-				PollInterval: cmp.Or(c.Settings.PollInterval, time.Second), Advice: c.Advice,
+				PollInterval: cmp.Or(c.PollInterval, time.Second), Advice: c.Advice,
 				Polling: stages.Stage("polling for " + name), Running: stages.ApplicationStage("handling "+name, rt.Timeout),
 			})
 			rt.Announce, rt.Extensions = b.Announce, []extension.Extension{b}

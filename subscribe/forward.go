@@ -19,15 +19,15 @@ func TraitsOf(s Subscription) extension.Traits {
 }
 
 // addForwarder connects a route to its extension.Forwarder, if it has one.
-func (c *ConsumerConfig) addForwarder(rt *consumer.Route) {
+func (c *routeBuilder) addForwarder(rt *consumer.Route) {
 	for _, x := range rt.Extensions {
 		f, ok := x.(extension.Forwarder)
 		if !ok {
 			continue
 		}
-		rt.Announce, rt.KeepWhole = f.Forward, min(c.KeepDone, c.Settings.KeepWhole)
+		rt.Announce, rt.KeepWhole = f.Forward, min(c.KeepDone, c.KeepWhole)
 		f.UseHeads(func(ctx context.Context, keys []string) ([]storage.Head, error) {
-			lease, err := c.Keeper.Wait(ctx)
+			lease, err := c.Renewer.Wait(ctx)
 			if err != nil {
 				return nil, err
 			}

@@ -15,7 +15,7 @@ const MaxConcurrency = 100_000
 
 // limited rejects oversized messages before middleware and decoding. The message is stored
 // or parked whole, so that it can be retried with a higher limit.
-func (c *ConsumerConfig) limited(next Handler) Handler {
+func (c *routeBuilder) limited(next Handler) Handler {
 	const remedy = "at most %d are allowed; raise Options.%s and retry the message"
 	return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 		switch {

@@ -119,7 +119,7 @@ type storedAs struct{ group, name string }
 func (s Subscription) storedAs() storedAs { return storedAs{s.group, cmp.Or(s.order.name, s.name)} }
 
 // mergeOrders replaces the routes of each shared order by one. subs and routes have the same indexes.
-func (c *ConsumerConfig) mergeOrders(subs []Subscription, routes []consumer.Route) (merged []consumer.Route) {
+func (c *routeBuilder) mergeOrders(subs []Subscription, routes []consumer.Route) (merged []consumer.Route) {
 	members, groupOf := map[storedAs][]consumer.Route{}, map[string]string{}
 	for i, s := range subs {
 		members[s.storedAs()] = append(members[s.storedAs()], routes[i])
@@ -139,7 +139,7 @@ func (c *ConsumerConfig) mergeOrders(subs []Subscription, routes []consumer.Rout
 }
 
 // adviseOnOrder warns if the messages of an order come from several queues. s is its first handler.
-func (c *ConsumerConfig) adviseOnOrder(s Subscription, handlers int, otherGroup string) {
+func (c *routeBuilder) adviseOnOrder(s Subscription, handlers int, otherGroup string) {
 	order, group := slog.String("order", s.order.name), slog.String("group", s.group)
 	if traits := c.Transport.Traits(); traits.OrderPerTopic && (handlers > 1 || transport.IsPattern(s.topic)) {
 		c.Advice.Warn("handlers of several topics share an order, but the broker keeps an order only within each of its topics; "+

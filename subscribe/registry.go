@@ -14,6 +14,8 @@ var ErrRegistryInUse = errors.New("the registry is in use by a running bus: add 
 // Registry holds subscriptions for a bus. The zero value is ready. Safe for
 // concurrent use.
 type Registry struct {
+	compilerField
+
 	mu    sync.Mutex
 	subs  []Subscription
 	inUse bool

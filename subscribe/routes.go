@@ -12,16 +12,36 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/hidden"
 	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
 
+// compiler converts this package's types for the engine. Package cap gets it from a Registry.
+type compiler struct{}
+
+type compilerField = hidden.Field[compiler]
+
+// Compile sets the routes and the hooks of cfg, or returns an error that names every invalid subscription.
+func (compiler) Compile(cfg *consumer.Config, subs []Subscription, middleware []Middleware, trace *Trace) (err error) {
+	cfg.Trace = trace.internal()
+	cfg.Routes, err = (&routeBuilder{cfg, middleware}).routes(subs)
+	return err
+}
+
+// routeBuilder has the settings that apply to all subscriptions.
+type routeBuilder struct {
+	*consumer.Config
+
+	middleware []Middleware
+}
+
 // routes validates the subscriptions and converts them for the engine.
-func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
+func (c *routeBuilder) routes(subs []Subscription) ([]consumer.Route, error) {
 	var errs []error
-	full := make([]Subscription, 0, len(c.Subscriptions))
-	for _, s := range c.Subscriptions {
+	full := make([]Subscription, 0, len(subs))
+	for _, s := range subs {
 		if s.group == "" {
 			s.group = c.DefaultGroup
 		}
@@ -75,7 +95,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 }
 
 // checkQueue returns what the transport cannot do for a subscription.
-func (c *ConsumerConfig) checkQueue(s Subscription) error {
+func (c *routeBuilder) checkQueue(s Subscription) error {
 	if name := c.queueName(s.group); len(name) > transport.MaxTopicBytes {
 		return fmt.Errorf("subscription %s: the queue name %q (prefix, group and version) has %d bytes; at most %d are allowed",
 			s, name, len(name), transport.MaxTopicBytes)
@@ -95,7 +115,7 @@ func (c *ConsumerConfig) checkQueue(s Subscription) error {
 }
 
 // checkStorage returns what the storage cannot do for a subscription.
-func (c *ConsumerConfig) checkStorage(s Subscription) error {
+func (c *routeBuilder) checkStorage(s Subscription) error {
 	isolator, isolates := storage.As[storage.Isolator](c.Storage)
 	_, settlesBatches := storage.As[storage.BatchSettler](c.Storage)
 	_, hasMetadata := storage.As[storage.Metadata](c.Storage)
@@ -115,10 +135,10 @@ func (c *ConsumerConfig) checkStorage(s Subscription) error {
 	return nil
 }
 
-func (c *ConsumerConfig) queueName(group string) string { return group + "." + c.Version }
+func (c *routeBuilder) queueName(group string) string { return group + "." + c.Version }
 
 // handlerOf is the handler of a subscription in its middleware.
-func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handler, error) {
+func (c *routeBuilder) handlerOf(s Subscription, detached *atomic.Bool) (Handler, error) {
 	codec := c.Codec
 	if s.codec != nil {
 		codec = s.codec
@@ -130,7 +150,7 @@ func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handl
 	}
 	d.IsTemporary = attempt.AsksForRetry
 	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages}, detached)
-	middleware := slices.Concat(c.Middleware, s.middleware)
+	middleware := slices.Concat(c.middleware, s.middleware)
 	if s.missed != nil { // that of the bus may need the inbox transaction, or expect one call for each message
 		middleware = s.middleware
 	}
@@ -143,9 +163,9 @@ func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handl
 }
 
 // policyOf is the bus's policy with the subscription's overrides.
-func (c *ConsumerConfig) policyOf(s Subscription) engine.Policy {
+func (c *routeBuilder) policyOf(s Subscription) engine.Policy {
 	p := c.Policy
-	if s.ordered && s.retryCount == 0 && c.Settings.DefaultRetries {
+	if s.ordered && s.retryCount == 0 && c.DefaultRetries {
 		p.Backoff = p.OrderedBackoff
 	}
 	if s.retryCount > 0 {

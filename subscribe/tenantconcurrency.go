@@ -12,10 +12,10 @@ func TenantConcurrency(n int) Option {
 	}
 }
 
-func (c *ConsumerConfig) checkTenants(s Subscription) error {
+func (c *routeBuilder) checkTenants(s Subscription) error {
 	switch {
 	case s.tenantConcurrency == 0:
-	case c.Settings.TenantHeader == "":
+	case c.TenantHeader == "":
 		return fmt.Errorf("subscription %s: TenantConcurrency needs Options.TenantHeader", s)
 	case c.Locked:
 		return fmt.Errorf("subscription %s: TenantConcurrency needs a backlog that all instances share; remove Options.UseStorageLock", s)

@@ -87,18 +87,22 @@ func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
 			cfg.Advice.Log = cfg.Log.Log
 		}
 	}
-	routes, err := cfg.routes()
-	if err != nil {
-		return nil, err
-	}
-	return &Consumer{consumer.New(consumer.Config{
-		Storage: cfg.Storage, Transport: cfg.Transport, Renewer: cfg.Keeper, OtherVersions: cfg.Also, Log: cfg.Log, Routes: routes, Trace: cfg.Trace.internal(),
-		Settings: cfg.Settings, Advice: cfg.Advice, Version: cfg.Version, GroupPrefix: cfg.GroupPrefix, TopicPrefix: cfg.TopicPrefix,
+	s := cfg.Settings
+	converted := consumer.Config{
+		Storage: cfg.Storage, Transport: cfg.Transport, Renewer: cfg.Keeper, OtherVersions: cfg.Also, Log: cfg.Log,
+		Advice: cfg.Advice, Version: cfg.Version, GroupPrefix: cfg.GroupPrefix, TopicPrefix: cfg.TopicPrefix,
 		Policy: cfg.Policy, Callback: cfg.Callback, Context: cfg.Context, Reply: cfg.Reply, AllowedReplies: cfg.AllowedReplies,
 		Receivers: cfg.Receivers, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Locked: cfg.Locked,
 		KeepDone: cfg.KeepDone, UnhandledAfter: cfg.UnhandledAfter, AdoptInterval: cfg.AdoptInterval, Probation: cfg.Probation, TxHold: cfg.TxHold,
 		MaxInFlightBytes: cfg.MaxInFlightBytes, RetryUndecodableFor: cfg.RetryUndecodableFor, MapForeign: cfg.MapForeign, MaxBodySize: cfg.MaxBodySize,
-	})}, nil
+		DefaultGroup: cfg.DefaultGroup, Codec: cfg.Codec, Timeout: cfg.Timeout, MaxHeaders: cfg.MaxHeaders, ValidateMessages: cfg.ValidateMessages,
+		TenantHeader: s.TenantHeader, Compact: s.Compact, SpareWorkers: s.SpareWorkers, DefaultRetries: s.DefaultRetries, PollInterval: s.PollInterval,
+		KeepWhole: s.KeepWhole, ForeignTopics: s.ForeignTopics, Served: s.Served, Decrypter: s.Decrypter, Now: s.Now, CleanStops: s.CleanStops,
+	}
+	if err := (compiler{}).Compile(&converted, cfg.Subscriptions, cfg.Middleware, cfg.Trace); err != nil {
+		return nil, err
+	}
+	return &Consumer{consumer.New(converted)}, nil
 }
 
 // States returns the state of each group.

@@ -19,11 +19,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Config configures a Consumer. Package subscribe documents the fields, on
-// ConsumerConfig.
+// Config configures a Consumer. Most fields come from gocap.Options, in cap/engines.go.
 type Config struct {
-	Settings
-
 	Advice        *advice.Notes
 	Storage       storage.Storage
 	Transport     transport.Transport
@@ -33,7 +30,13 @@ type Config struct {
 	Routes        []Route
 	Trace         *Trace
 
-	Version, GroupPrefix, TopicPrefix string
+	Version, DefaultGroup, GroupPrefix, TopicPrefix string
+
+	// Package subscribe applies these to the Routes.
+	Codec            transport.Codec
+	Timeout          time.Duration
+	MaxHeaders       int
+	ValidateMessages bool
 
 	Policy         engine.Policy
 	Callback       func(ctx context.Context, rec *storage.Record, m *transport.Message)
@@ -47,11 +50,7 @@ type Config struct {
 	KeepDone, UnhandledAfter, AdoptInterval, Probation, TxHold    time.Duration
 	RetryUndecodableFor                                           time.Duration
 	Locked                                                        bool
-}
 
-// Settings passes through subscribe.ConsumerConfig whole, so that a new option does not enlarge
-// that deprecated type. All fields are optional.
-type Settings struct {
 	TenantHeader  string        // as in Options
 	Compact       bool          // Options.KeepOnlyIDsFor is set
 	SpareWorkers  bool          // Options.Concurrency is not set
@@ -69,6 +68,18 @@ type Settings struct {
 	Now func() time.Time
 	// CleanStops returns the recent clean stops of instances.
 	CleanStops func(ctx context.Context) ([]CleanStop, error)
+}
+
+// Settings exists only as the type of a field in the deprecated subscribe.ConsumerConfig. New fields belong in Config.
+type Settings struct {
+	TenantHeader                          string
+	Compact, SpareWorkers, DefaultRetries bool
+	PollInterval, KeepWhole               time.Duration
+	ForeignTopics                         []string
+	Served                                func(ctx context.Context, version string) ([]storage.Lane, error)
+	Decrypter                             *payload.Decrypter
+	Now                                   func() time.Time
+	CleanStops                            func(ctx context.Context) ([]CleanStop, error)
 }
 
 // Route is a validated subscription.

@@ -12,7 +12,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// ServedSubscriptions implements consumer.Settings.Served, from the descriptions that instances store.
+// ServedSubscriptions implements consumer.Config.Served, from the descriptions that instances store.
 func (m *Monitor) ServedSubscriptions(ctx context.Context, version string) (served []storage.Lane, err error) {
 	instances, err := metadata.Open[operator.Instance](m.Options.Storage, metadata.Instances).All(ctx)
 	for _, in := range instances {

@@ -33,7 +33,7 @@ func (r *Reporter) recordStop(ctx context.Context) {
 	_ = metadata.Open[cleanStop](r.store, metadata.Stops).Put(ctx, name, stop, 2*r.monitor.Options.UnhandledAfter+24*time.Hour)
 }
 
-// CleanStops implements consumer.Settings.CleanStops.
+// CleanStops implements consumer.Config.CleanStops.
 func (m *Monitor) CleanStops(ctx context.Context) (stops []consumer.CleanStop, err error) {
 	stored, err := metadata.Open[cleanStop](m.Options.Storage, metadata.Stops).All(ctx)
 	for _, s := range stored {
