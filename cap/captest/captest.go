@@ -15,12 +15,12 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/hidden"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -82,10 +82,11 @@ func NewWith(tb testing.TB, change func(o *cap.Options), subs ...subscribe.Subsc
 // logBlockages explains why messages behind an unroutable one were not sent. A test is usually too
 // short for the bus to log that itself.
 func logBlockages(ctx context.Context, bus *cap.Bus, out io.Writer) {
-	for _, note := range bus.Health(ctx).Notes {
-		if strings.Contains(note, "Options.OptionalTopics") {
-			_, _ = io.WriteString(out, "captest: "+note+"\n")
-		}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	notes, _ := (*hidden.Of(bus)).BlockageNotes(ctx) // they are only a hint
+	for _, note := range notes {
+		_, _ = io.WriteString(out, "captest: "+note+"\n")
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/capbus/gocap"
@@ -13,6 +12,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/risk"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -31,8 +31,8 @@ func (m *Monitor) AdviseOnStorage() {
 	if auditor, ok := storage.As[storage.Auditor](m.Options.Storage); ok {
 		risks := auditor.Risks()
 		m.storageRisks.Store(&risks)
-		for _, risk := range m.unlogged(storageWarning, risks) {
-			m.Log.Log.Warn(warningOf(risk), slog.String("risk", risk))
+		for _, text := range m.unlogged(storageWarning, risks) {
+			m.Log.Log.Warn(warningOf(risk.KindOf(text)), slog.String("risk", text))
 		}
 	}
 	for _, index := range m.unlogged(indexWarning, m.missingIndexes()) {
@@ -47,12 +47,9 @@ func (m *Monitor) missingIndexes() []string {
 	return nil
 }
 
-// durabilityPhrase marks the risks of a storage that are standing settings; see storage.Auditor.
-const durabilityPhrase = "can lose commits in a crash"
-
 // warningOf returns the message for a risk of the storage.
-func warningOf(risk string) string {
-	if strings.HasPrefix(risk, "an old snapshot") {
+func warningOf(kind risk.Kind) string {
+	if kind == risk.Slowness {
 		return slowWarning
 	}
 	return storageWarning
@@ -61,8 +58,10 @@ func warningOf(risk string) string {
 // storageNotes returns the risks of the database. Those that are no choice of durability can do harm at any time.
 func (m *Monitor) storageNotes() (warnings, settings []string) {
 	if risks := m.storageRisks.Load(); risks != nil {
-		for _, risk := range *risks {
-			if note := warningOf(risk) + " [risk=" + risk + "]"; strings.Contains(risk, durabilityPhrase) {
+		for _, text := range *risks {
+			kind := risk.KindOf(text)
+			note := warningOf(kind) + " [risk=" + text + "]"
+			if kind == risk.Durability {
 				settings = append(settings, note)
 			} else {
 				warnings = append(warnings, note)

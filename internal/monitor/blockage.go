@@ -20,8 +20,8 @@ func (e *Engines) blockages(ctx context.Context) (all []operator.Blockage, err e
 	return all, err
 }
 
-// blockageNotes describes them for Health.
-func (m *Monitor) blockageNotes(ctx context.Context) (notes []string, err error) {
+// BlockageNotes describes the messages that wait behind unroutable ones, for Health and captest.
+func (m *Monitor) BlockageNotes(ctx context.Context) (notes []string, err error) {
 	e := m.Running()
 	if e == nil {
 		return nil, nil

@@ -115,7 +115,7 @@ func (m *Monitor) readWaiting(ctx context.Context) (w waiting, err error) {
 	if w.notes, err = m.failureNotes(ctx); err != nil {
 		return waiting{}, err
 	}
-	blockages, err := m.blockageNotes(ctx)
+	blockages, err := m.BlockageNotes(ctx)
 	if err != nil {
 		return waiting{}, err
 	}

@@ -6,10 +6,6 @@ import (
 	"strings"
 )
 
-// CitusRisk begins the warning about tables that lack the triggers for Citus. Their names follow it.
-const CitusRisk = "Citus commits plain tables without two-phase commit, so a crash can lose messages and repeat effects; " +
-	"add the triggers of docs/sharding.md to "
-
 // ErrVitess is the refusal of a server for which IsVitess is true.
 var ErrVitess = errors.New("the server is Vitess, which gocap does not support: its statements fail there, " +
 	"and commits across shards are by default not atomic; use MySQL itself, as in docs/sharding.md")

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/capbus/gocap/internal/risk"
 )
 
 // replicationVariables are names for SHOW VARIABLES. With a pattern instead, MySQL would read all its variables.
@@ -30,13 +32,13 @@ func (r replication) risks() (risks []string) {
 		if !r.isOn(prefix + "enabled") {
 			continue
 		}
-		const risk = "semi-synchronous replication can lose commits in a crash of the primary, because "
+		const opening = "semi-synchronous replication " + risk.LosesCommits + " of the primary, because "
 		if ms, err := strconv.ParseUint(r[prefix+"timeout"], 10, 32); err == nil && time.Duration(ms)*time.Millisecond < safeSemiSyncTimeout {
 			risks = append(risks, fmt.Sprintf("%sit turns asynchronous after %s without a replica's reply; set %stimeout to 4294967295",
-				risk, time.Duration(ms)*time.Millisecond, prefix))
+				opening, time.Duration(ms)*time.Millisecond, prefix))
 		}
 		if strings.EqualFold(r[prefix+"wait_point"], "AFTER_COMMIT") {
-			risks = append(risks, risk+"it shows them before a replica has them; set "+prefix+"wait_point to AFTER_SYNC")
+			risks = append(risks, opening+"it shows them before a replica has them; set "+prefix+"wait_point to AFTER_SYNC")
 		}
 	}
 	return risks

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/capbus/gocap/internal/risk"
 	"github.com/capbus/gocap/internal/sqltx/distsql"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -147,12 +148,12 @@ func (d *mysql) Risks() (risks []string) {
 		return []string{"the server is TiDB, which gocap does not support: it caches ids per node, so messages with the same key can change order"}
 	}
 	if s.lazyRedoLog {
-		risks = append(risks, "InnoDB can lose commits in a crash because innodb_flush_log_at_trx_commit is not 1; set it to 1")
+		risks = append(risks, "InnoDB "+risk.LosesCommits+" because innodb_flush_log_at_trx_commit is not 1; set it to 1")
 	}
 	if s.noBinlog {
-		risks = append(risks, "InnoDB can lose commits in a crash after their messages were sent, because log_bin is off; turn it on, with sync_binlog=1")
+		risks = append(risks, "InnoDB "+risk.LosesCommits+" after their messages were sent, because log_bin is off; turn it on, with sync_binlog=1")
 	} else if s.lazyBinlog {
-		risks = append(risks, "InnoDB can lose commits in a crash because sync_binlog is not 1; set it to 1")
+		risks = append(risks, "InnoDB "+risk.LosesCommits+" because sync_binlog is not 1; set it to 1")
 	}
 	return append(risks, s.replication.risks()...)
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/distsql"
+	"github.com/capbus/gocap/internal/risk"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -47,5 +47,5 @@ func (d *postgres) citusRisks(ctx context.Context, db dialect.RowQuerier) ([]str
 	if len(unprotected) == 0 {
 		return nil, nil
 	}
-	return []string{distsql.CitusRisk + strings.Join(unprotected, ", ")}, nil
+	return []string{risk.LacksTriggers + strings.Join(unprotected, ", ")}, nil
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/capbus/gocap/internal/risk"
 	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -54,13 +55,13 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 		risks = append(risks, "a table of messages, sagas or schedules is UNLOGGED, so a crash or a failover empties it; run ALTER TABLE … SET LOGGED")
 	}
 	if fsync == "off" {
-		risks = append(risks, "PostgreSQL can lose commits in a crash because fsync is off; turn it on")
+		risks = append(risks, "PostgreSQL "+risk.LosesCommits+" because fsync is off; turn it on")
 	}
 	if commit == "off" {
-		risks = append(risks, "PostgreSQL can lose commits in a crash because synchronous_commit is off; turn it on")
+		risks = append(risks, "PostgreSQL "+risk.LosesCommits+" because synchronous_commit is off; turn it on")
 	}
 	if commit == "local" && standby {
-		risks = append(risks, "PostgreSQL can lose commits in a crash of the primary, because synchronous_commit is local, "+
+		risks = append(risks, "PostgreSQL "+risk.LosesCommits+" of the primary, because synchronous_commit is local, "+
 			"so commits do not wait for the synchronous standby; set it to on for this role and database")
 	}
 	d.risks.Store(&risks)

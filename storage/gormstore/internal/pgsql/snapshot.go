@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/bits"
 	"time"
+
+	"github.com/capbus/gocap/internal/risk"
 )
 
 // A snapshot is reported once it has both ages, if the tables of messages have many dead rows.
@@ -44,7 +46,7 @@ func (s snapshot) risks() []string {
 	default:
 		return nil
 	}
-	return []string{fmt.Sprintf("an old snapshot keeps finished messages in the indexes, which slows polls: "+
+	return []string{fmt.Sprintf(risk.OldSnapshot+" keeps finished messages in the indexes, which slows polls: "+
 		"that of process %d is over %s old; end its transaction, or take backups from a standby", s.pid, age)}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/risk"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -145,7 +146,7 @@ func (d *sqlite) CheckWritable(ctx context.Context, db dialect.Pool) (err error)
 
 func (d *sqlite) Risks() (risks []string) {
 	if d.lazySync.Load() {
-		risks = append(risks, "SQLite can lose commits in a crash of the machine because synchronous is not FULL; set it to FULL")
+		risks = append(risks, "SQLite "+risk.LosesCommits+" of the machine because synchronous is not FULL; set it to FULL")
 	}
 	if d.failsWhenLocked.Load() {
 		risks = append(risks, lockingRisk)
