@@ -220,28 +220,26 @@ func (g *group) acceptOnce(ctx context.Context, lease *engine.Lease, recs []*sto
 func (g *group) admitFresh(s storedPart) {
 	g.c.arrived.add(s.fresh)
 	mine := make(map[storage.ID]bool, len(s.fresh))
-	shared, polled := map[*route]bool{}, false
+	shared := map[*route]bool{}
+	polled := false
 	for _, rec := range s.fresh {
-		if rt := g.c.routeOf(rec); rt != nil && (rec.Shared || inOrder(rec)) && g.c.shares(s.lease) {
-			rt.arrived(rec)
-		}
-		switch {
-		case rec.Shared && (g.c.routeOf(rec) == nil || g.c.routeOf(rec).excludes(rec)): // it is for another instance
-		case inOrder(rec):
-			if !rec.Shared && rec.Version == g.c.cfg.Version && g.c.shares(s.lease) {
-				g.c.routeOf(rec).reserved.add(rec)
-				signal(g.holding)
+		rt := g.c.routeOf(rec)
+		if rec.Shared || inOrder(rec) {
+			g.noteArrival(s.lease, rt, rec)
+			servedHere := rt != nil && !rt.excludes(rec)
+			if servedHere && !inOrder(rec) {
+				shared[rt] = true
 			}
-		case rec.Shared:
-			shared[g.c.routeOf(rec)] = true
-		case rec.Fault != "":
+			continue
+		}
+		if rec.Fault != "" {
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
-		case rec.Subscriber == "":
-		case g.c.routeOf(rec).paused.Load(), !g.c.shares(s.lease) && (g.c.routeOf(rec).hasOwnPool() || g.c.routeOf(rec).breaker.IsOpen()):
-			polled = true // in memory, it would fill the group's window
-		default:
-			mine[rec.ID] = true
+		} else if rec.Subscriber != "" {
+			// In memory, such a row would fill the group's window.
+			waits := rt.paused.Load() || !g.c.shares(s.lease) && (rt.hasOwnPool() || rt.breaker.IsOpen())
+			mine[rec.ID] = !waits
+			polled = polled || waits
 		}
 	}
 	for _, id := range s.held {
@@ -262,6 +260,18 @@ func (g *group) admitFresh(s storedPart) {
 	}
 	for rt := range shared {
 		rt.pollShared()
+	}
+}
+
+// noteArrival tells a subscription of a new row that a poll will start, because it is unowned or has a key. rt may be nil.
+func (g *group) noteArrival(lease *engine.Lease, rt *route, rec *storage.Record) {
+	if rt == nil || !g.c.shares(lease) {
+		return
+	}
+	rt.arrived(rec)
+	if !rec.Shared && rec.Version == g.c.cfg.Version {
+		rt.reserved.add(rec)
+		signal(g.holding)
 	}
 }
 
