@@ -14,7 +14,7 @@ var ErrRegistryInUse = errors.New("the registry is in use by a running bus: add 
 // Registry holds subscriptions for a bus. The zero value is ready. Safe for
 // concurrent use.
 type Registry struct {
-	compilerField
+	compilerField //nolint:unused // hidden.Of uses it
 
 	mu    sync.Mutex
 	subs  []Subscription

@@ -21,7 +21,7 @@ import (
 // compiler converts this package's types for the engine. Package cap gets it from a Registry.
 type compiler struct{}
 
-type compilerField = hidden.Field[compiler]
+type compilerField = hidden.Field[compiler] //nolint:unused // hidden.Of uses it
 
 // Compile sets the routes and the hooks of cfg, or returns an error that names every invalid subscription.
 func (compiler) Compile(cfg *consumer.Config, subs []Subscription, middleware []Middleware, trace *Trace) (err error) {
