@@ -30,7 +30,7 @@ func TestNewRefusesAnOpenDashboard(t *testing.T) {
 	}
 }
 
-func TestC184EveryRouteIsProtected(t *testing.T) {
+func TestEveryRouteIsProtected(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		id := s.publish(order{Error: "declined"})

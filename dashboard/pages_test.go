@@ -74,7 +74,7 @@ func TestReplayCancelDeleteAndPause(t *testing.T) {
 	})
 }
 
-func TestC157BadInputChangesNothing(t *testing.T) {
+func TestBadInputChangesNothing(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		s.publish(order{Error: "declined"})

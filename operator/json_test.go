@@ -8,10 +8,10 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// TestC156IDsInJSON: what reads numbers as floating point, as JavaScript does,
+// TestIDsLoseNoDigitInJSON: what reads numbers as floating point, as JavaScript does,
 // loses no digit: ids and cursors are text, bodies come back byte for byte, and
 // an id that went that way hits its row alone. Numbers that are left are small.
-func TestC156IDsInJSON(t *testing.T) {
+func TestIDsLoseNoDigitInJSON(t *testing.T) {
 	t.Parallel()
 	d := newFixture(t)
 	d.failed(t, 30, "t")

@@ -17,7 +17,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC028NoTransactionWhileSending covers the storages on database/sql.
+// TestNoTransactionWhileSending covers the storages on database/sql.
 func TestCommitsContinueWhileASendHangs(t *testing.T) {
 	t.Parallel()
 	for name, open := range map[string]func(*testing.T) storage.Storage{"pgx": newPgxStore, "mongodb": newMongoStore} {

@@ -23,10 +23,10 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC071ClockSkew: the clock of the database is an hour before or behind that
+// TestOnlyTheDatabasesClockDecides: the clock of the database is an hour before or behind that
 // of the processes. Delays, waits for a retry, leases and expiries last as long
 // as they should: the database's clock alone decides.
-func TestC071ClockSkew(t *testing.T) {
+func TestOnlyTheDatabasesClockDecides(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, skew := range []string{"1 hour", "-1 hour"} {
@@ -103,9 +103,9 @@ func skewed(t *testing.T, one, two *gormstore.Store, skew string) {
 	j.Exactly(t, []string{"delayed", "fails", "left"})
 }
 
-// TestC064DelayedLoopSurvives: errors of the database, of every statement and of
+// TestDelayedMessagesSurviveDatabaseErrors: errors of the database, of every statement and of
 // the write before a delayed row is tried alone, do not end the delayed loop.
-func TestC064DelayedLoopSurvives(t *testing.T) {
+func TestDelayedMessagesSurviveDatabaseErrors(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -159,9 +159,9 @@ func broken(db *gorm.DB) (down, back string) {
 	return "CREATE TRIGGER broken BEFORE UPDATE ON cap_published BEGIN SELECT RAISE(ABORT, 'broken'); END", "DROP TRIGGER broken"
 }
 
-// TestC066ManyDueAtOnce: a backlog that is due at the same moment, and takes
+// TestManyDueAtOnceAreEachSentOnce: a backlog that is due at the same moment, and takes
 // longer than the window to be sent, is sent once each.
-func TestC066ManyDueAtOnce(t *testing.T) {
+func TestManyDueAtOnceAreEachSentOnce(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, instances := range []int{1, 3} {
@@ -208,9 +208,9 @@ func sendAllAtOnce(t *testing.T, instances int, open harness.StartInstance) {
 	}
 }
 
-// TestC072DelayLongerThanExpiry: a delayed message does not expire before it is
+// TestDelayedMessageDoesNotExpireBeforeItIsDue: a delayed message does not expire before it is
 // due; it is delivered once, and removed afterwards.
-func TestC072DelayLongerThanExpiry(t *testing.T) {
+func TestDelayedMessageDoesNotExpireBeforeItIsDue(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -239,10 +239,10 @@ func TestC072DelayLongerThanExpiry(t *testing.T) {
 	})
 }
 
-// TestC070TimeZones, and case C138: publishers in other time zones than the
+// TestTimeZonesChangeNoDelay: publishers in other time zones than the
 // service on the same file. Delays, waits for a retry and expiries take as long,
 // and the time that a message was sent is the same instant.
-func TestC070TimeZones(t *testing.T) {
+func TestTimeZonesChangeNoDelay(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, zone := range []string{"Asia/Kolkata", "America/St_Johns", "Pacific/Kiritimati"} {

@@ -55,9 +55,9 @@ func values() []value {
 	}
 }
 
-// TestC134RoundTrips: every value arrives as it was, also when a retry reads it
+// TestValuesArriveUnchanged: every value arrives as it was, also when a retry reads it
 // from the table after a restart, and when an operator has requeued it.
-func TestC134RoundTrips(t *testing.T) {
+func TestValuesArriveUnchanged(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -119,9 +119,9 @@ func TestC134RoundTrips(t *testing.T) {
 	})
 }
 
-// TestC137Unicode: topics, groups, header values and error texts come back as
+// TestUnicodeIsKeptOrRefused: topics, groups, header values and error texts come back as
 // they were; what no database could keep is refused, and the transaction goes on.
-func TestC137Unicode(t *testing.T) {
+func TestUnicodeIsKeptOrRefused(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {

@@ -17,10 +17,10 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC150CaseMatters: topics, groups, names and ids that differ in case, accents
+// TestNamesThatDifferInCaseAreDistinct: topics, groups, names and ids that differ in case, accents
 // or spaces at their ends alone are different ones, whatever the database takes
 // for equal.
-func TestC150CaseMatters(t *testing.T) {
+func TestNamesThatDifferInCaseAreDistinct(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {

@@ -20,10 +20,10 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC040EachServesItsOwn, and case C124: three instances of one group have one subscription
+// TestInstanceRetriesOnlyItsOwnSubscriptions: three instances of one group have one subscription
 // each, and share broker and tables. Each message is retried on the instance that has its
 // handler, and waits untouched while that instance is down.
-func TestC040EachServesItsOwn(t *testing.T) {
+func TestInstanceRetriesOnlyItsOwnSubscriptions(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -84,9 +84,9 @@ func TestC040EachServesItsOwn(t *testing.T) {
 	})
 }
 
-// TestC048LongHandler, and cases C079 and C097: a handler that takes longer than
+// TestHandlerThatOutlastsALeaseRunsOnce: a handler that takes longer than
 // a lease runs once though another instance waits for work, and delays no other message.
-func TestC048LongHandler(t *testing.T) {
+func TestHandlerThatOutlastsALeaseRunsOnce(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -119,9 +119,9 @@ func TestC048LongHandler(t *testing.T) {
 	})
 }
 
-// TestC054ManyStartTogether, and case C101: ten instances start at once before a
+// TestInstancesThatStartTogetherHandleABacklogOnce: ten instances start at once before a
 // backlog, each with several receivers; every message is handled once.
-func TestC054ManyStartTogether(t *testing.T) {
+func TestInstancesThatStartTogetherHandleABacklogOnce(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachKind(t, startTogether)

@@ -19,10 +19,10 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC019ClockStepsBack: what is published with ids of an earlier time than
+// TestClockThatStepsBackDoesNoHarm: what is published with ids of an earlier time than
 // others have, as a clock that has stepped back makes them, is sent all the same,
 // in the order in which it was published.
-func TestC019ClockStepsBack(t *testing.T) {
+func TestClockThatStepsBackDoesNoHarm(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -49,9 +49,9 @@ func TestC019ClockStepsBack(t *testing.T) {
 	})
 }
 
-// TestC110LateCommit: a transaction that has its place in the table long before
+// TestLateCommitIsNotSkipped: a transaction that has its place in the table long before
 // others, and commits long after them, is not passed over; nor by any group.
-func TestC110LateCommit(t *testing.T) {
+func TestLateCommitIsNotSkipped(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	for _, kind := range []string{"postgres", "mariadb"} { // SQLite has one that writes at a time
@@ -97,10 +97,10 @@ func TestC110LateCommit(t *testing.T) {
 	}
 }
 
-// TestC026Order: messages of one key, each in a transaction of its own, are
+// TestKeyKeepsItsOrderBehindAFailedSend: messages of one key, each in a transaction of its own, are
 // handled as they were published; one that fails to be sent holds up those behind
 // it, and nothing else.
-func TestC026Order(t *testing.T) {
+func TestKeyKeepsItsOrderBehindAFailedSend(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, kind := range harness.Kinds() {

@@ -21,9 +21,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC073SentMeansConfirmed: while the broker has messages and its confirms are
+// TestSentMeansConfirmed: while the broker has messages and its confirms are
 // on their way, no message counts as sent.
-func TestC073SentMeansConfirmed(t *testing.T) {
+func TestSentMeansConfirmed(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	r := harness.NewRabbit(t)
@@ -52,9 +52,9 @@ func TestC073SentMeansConfirmed(t *testing.T) {
 	j.Exactly(t, append(want, "first"))
 }
 
-// TestC104ManyStartTogether: instances that start at once on an empty broker, and
+// TestInstancesThatStartTogetherAllReceive: instances that start at once on an empty broker, and
 // come and go, all receive; nothing is lost, and none reports a failure.
-func TestC104ManyStartTogether(t *testing.T) {
+func TestInstancesThatStartTogetherAllReceive(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	first := harness.NewRabbit(t)
@@ -97,10 +97,10 @@ func TestC104ManyStartTogether(t *testing.T) {
 	}
 }
 
-// TestC105OrderOfDeclarations, and case C090: an unroutable message waits for the
+// TestGroupGetsMessagesFromItsFirstStartOn: an unroutable message waits for the
 // first group. Each group gets what is published after its first start, even while it
 // is stopped.
-func TestC105OrderOfDeclarations(t *testing.T) {
+func TestGroupGetsMessagesFromItsFirstStartOn(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	for name, broker := range map[string]func(t *testing.T) func(*cap.Options){
@@ -137,9 +137,9 @@ func TestC105OrderOfDeclarations(t *testing.T) {
 	}
 }
 
-// TestC084Prefetch: an instance whose handlers are slow fills its inbox up to
+// TestSlowInstanceLeavesTheQueueToOthers: an instance whose handlers are slow fills its inbox up to
 // MaxInboxBacklog, and leaves the rest in the queue to others.
-func TestC084Prefetch(t *testing.T) {
+func TestSlowInstanceLeavesTheQueueToOthers(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	r := harness.NewRabbit(t)
@@ -187,10 +187,10 @@ func TestC084Prefetch(t *testing.T) {
 	}
 }
 
-// TestC094OversizeOnRabbitMQ: a broker that closes the channel for a message that
+// TestOversizeMessageFailsAloneOnRabbitMQ: a broker that closes the channel for a message that
 // is larger than it allows gets all others; the large one ends failed at once, with the
 // broker's reason.
-func TestC094OversizeOnRabbitMQ(t *testing.T) {
+func TestOversizeMessageFailsAloneOnRabbitMQ(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	r := harness.NewRabbitAt(t, testenv.StartRabbitMQ(t, "max_message_size=65536").DSN)

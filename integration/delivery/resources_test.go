@@ -23,9 +23,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC028NoTransactionWhileSending: while sends hang, the engine has no
+// TestNoTransactionWhileSending: while sends hang, the engine has no
 // transaction open in the database, and uses no connection but that of its heartbeats.
-func TestC028NoTransactionWhileSending(t *testing.T) {
+func TestNoTransactionWhileSending(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -73,10 +73,10 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 	})
 }
 
-// TestC057PublishWhileCleaning: a history that has expired all at once is deleted
+// TestCleanupUnderLoadDeletesOnlyExpiredRows: a history that has expired all at once is deleted
 // in parts while messages are published and handled,
 // and nothing else is deleted.
-func TestC057PublishWhileCleaning(t *testing.T) {
+func TestCleanupUnderLoadDeletesOnlyExpiredRows(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -137,9 +137,9 @@ func history(db *gorm.DB) string {
 	return columns + "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?) SELECT randomblob(16), 'v1', 'old', 2, 1, 1, 1, x'', x'' FROM n"
 }
 
-// TestC058MemoryUnderCleaning: many publish and handle in memory while rows
+// TestMemoryStorageWorksDuringCleanup: many publish and handle in memory while rows
 // expire and are deleted every millisecond.
-func TestC058MemoryUnderCleaning(t *testing.T) {
+func TestMemoryStorageWorksDuringCleanup(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	store := memstore.New(memstore.Config{})
@@ -182,11 +182,11 @@ func heap() uint64 {
 	return ms.HeapInuse
 }
 
-// TestC059MemoryIsReleased: storage and transport in memory keep nothing of what
+// TestMemoryOfExpiredRowsIsReleased: storage and transport in memory keep nothing of what
 // has expired. Not parallel: it measures the heap of the process.
 //
 //nolint:paralleltest // see above
-func TestC059MemoryIsReleased(t *testing.T) {
+func TestMemoryOfExpiredRowsIsReleased(t *testing.T) {
 	testenv.Full(t)
 	store := memstore.New(memstore.Config{})
 	var handled atomic.Int64
@@ -217,12 +217,12 @@ func TestC059MemoryIsReleased(t *testing.T) {
 	}
 }
 
-// TestC178LargeBodies: what is too large is refused by Publish, and the
+// TestLargeBodiesAreNotAllInMemory: what is too large is refused by Publish, and the
 // transaction goes on; a backlog of large bodies before slow handlers is not in
 // memory as a whole. Not parallel: it measures the heap of the process.
 //
 //nolint:paralleltest // see above
-func TestC178LargeBodies(t *testing.T) {
+func TestLargeBodiesAreNotAllInMemory(t *testing.T) {
 	testenv.Full(t)
 	for _, kind := range harness.Kinds() {
 		t.Run(kind, func(t *testing.T) { //nolint:paralleltest // as above

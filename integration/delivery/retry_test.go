@@ -48,9 +48,9 @@ func (g *gauge) peak() int {
 	return g.maxRunning
 }
 
-// TestC035OneRunAtATime: two instances retry the same messages with handlers
+// TestMessageNeverRunsTwiceAtOnce: two instances retry the same messages with handlers
 // that take longer than the wait for a retry; no message is run twice at once.
-func TestC035OneRunAtATime(t *testing.T) {
+func TestMessageNeverRunsTwiceAtOnce(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -83,10 +83,10 @@ func TestC035OneRunAtATime(t *testing.T) {
 	})
 }
 
-// TestC139ErrorAsHeader: a header in which another system carries an error is a
+// TestForeignErrorHeaderIsAnOrdinaryHeader: a header in which another system carries an error is a
 // header like any other; our own error is a column, with the latest text, also
 // after a requeue.
-func TestC139ErrorAsHeader(t *testing.T) {
+func TestForeignErrorHeaderIsAnOrdinaryHeader(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	const header = "cap-exception"
@@ -131,10 +131,10 @@ func TestC139ErrorAsHeader(t *testing.T) {
 // spanOf is the key of the caller's span in a context.
 type spanOf struct{}
 
-// TestC163TraceThroughRetries, and case C165: the trace of whoever publishes is
+// TestEveryAttemptHasThePublishersTrace: the trace of whoever publishes is
 // that of the message, and every attempt has it, also those of another process
 // that read it from the table, and what the handler publishes then.
-func TestC163TraceThroughRetries(t *testing.T) {
+func TestEveryAttemptHasThePublishersTrace(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {

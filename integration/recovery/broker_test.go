@@ -17,10 +17,10 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
-// TestC115BrokerKeepsWhatCannotBeStored: while a database cannot store what
+// TestBrokerKeepsWhatCannotBeStored: while a database cannot store what
 // arrives, nothing is acknowledged, and the broker has it all when the process
 // stops; the next one handles it.
-func TestC115BrokerKeepsWhatCannotBeStored(t *testing.T) {
+func TestBrokerKeepsWhatCannotBeStored(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -45,9 +45,9 @@ func TestC115BrokerKeepsWhatCannotBeStored(t *testing.T) {
 	})
 }
 
-// TestC022CutWhileSending: connections that break in the middle of whatever is
+// TestCutConnectionBreaksNoLaterSend: connections that break in the middle of whatever is
 // on the wire, and a broker that is unavailable for a while, break no later send.
-func TestC022CutWhileSending(t *testing.T) {
+func TestCutConnectionBreaksNoLaterSend(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -74,9 +74,9 @@ func TestC022CutWhileSending(t *testing.T) {
 	})
 }
 
-// TestC073BrokerRestarts: a broker that restarts in the middle of bursts loses
+// TestBrokerRestartLosesNoSentMessage: a broker that restarts in the middle of bursts loses
 // nothing of what counts as sent.
-func TestC073BrokerRestarts(t *testing.T) {
+func TestBrokerRestartLosesNoSentMessage(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	broker := testenv.StartRabbitMQ(t)
@@ -107,10 +107,10 @@ func TestC073BrokerRestarts(t *testing.T) {
 	}
 }
 
-// TestC078TopologyIsDeleted, and case C106: somebody deletes the queue, the
+// TestDeletedTopologyIsDeclaredAgain: somebody deletes the queue, the
 // exchange or the binding, or the broker has lost all of them. They come back by
 // themselves, and what is published then arrives.
-func TestC078TopologyIsDeleted(t *testing.T) {
+func TestDeletedTopologyIsDeclaredAgain(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	r := harness.NewRabbit(t)

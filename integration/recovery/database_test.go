@@ -28,9 +28,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC038DatabaseUnavailable: while the tables cannot be reached the loops are paced,
+// TestLoopsBackOffWhileTheDatabaseIsUnavailable: while the tables cannot be reached the loops are paced,
 // and everything goes on when they are back.
-func TestC038DatabaseUnavailable(t *testing.T) {
+func TestLoopsBackOffWhileTheDatabaseIsUnavailable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {

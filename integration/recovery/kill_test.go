@@ -23,11 +23,11 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC024KilledBeforeItIsSettled: a process is killed when it has committed
+// TestUnconfirmedMessagesAreSentAfterAKill: a process is killed when it has committed
 // messages that it could not send, or has sent messages whose confirms have not
 // reached it. The next process sends them all, and the inbox drops what comes
 // twice.
-func TestC024KilledBeforeItIsSettled(t *testing.T) {
+func TestUnconfirmedMessagesAreSentAfterAKill(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, mode := range []string{"unavailable", "mute"} {
@@ -105,9 +105,9 @@ func unsentChild() {
 	select {}
 }
 
-// TestC121KilledInAHandler: a message whose handler was under way when its
+// TestMessageIsHandledAgainAfterAKill: a message whose handler was under way when its
 // process was killed is handled again.
-func TestC121KilledInAHandler(t *testing.T) {
+func TestMessageIsHandledAgainAfterAKill(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachKind(t, func(t *testing.T, kind string) {

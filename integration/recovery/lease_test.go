@@ -56,10 +56,10 @@ func declareDead(db *gorm.DB) string {
 	return "UPDATE cap_instances SET ended_at = beat_at, died = (1 = 1) WHERE ended_at IS NULL AND number % 3 = " + some
 }
 
-// TestC039FinalStatesStay: instances are declared dead while their handlers run
+// TestFinalStatesSurviveTakeovers: instances are declared dead while their handlers run
 // and finish, so that others take rows over at that very moment; no state that
 // is final is left, and what is done in the inbox transaction is done once.
-func TestC039FinalStatesStay(t *testing.T) {
+func TestFinalStatesSurviveTakeovers(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -148,9 +148,9 @@ func leftBehind(t *testing.T, store *gormstore.Store, from, to int) []string {
 	return harness.PublishRange(t, harness.NewBus(t, store, memqueue.New(memqueue.Config{})), "t", from, to)
 }
 
-// TestC053LockTableIsBroken: without its table no instance holds a lock. What needs
+// TestBrokenLockTableStopsOnlyLockedWork: without its table no instance holds a lock. What needs
 // none goes on, what needs one waits, and the log stays readable.
-func TestC053LockTableIsBroken(t *testing.T) {
+func TestBrokenLockTableStopsOnlyLockedWork(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -178,9 +178,9 @@ func TestC053LockTableIsBroken(t *testing.T) {
 	})
 }
 
-// TestC047LockIsHeldForALease: a lock that is renewed again and again is never
+// TestLockLastsAtMostOneLease: a lock that is renewed again and again is never
 // held for more than a lease from now, and passes on when its holder has gone.
-func TestC047LockIsHeldForALease(t *testing.T) {
+func TestLockLastsAtMostOneLease(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {

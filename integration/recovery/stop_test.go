@@ -20,9 +20,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC044RestartsAreNoFailures, and case C088: a service that is restarted again
+// TestRestartsDoNotCountAsAttempts: a service that is restarted again
 // and again counts no attempt for it, and what it left goes on at once.
-func TestC044RestartsAreNoFailures(t *testing.T) {
+func TestRestartsDoNotCountAsAttempts(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -66,9 +66,9 @@ func TestC044RestartsAreNoFailures(t *testing.T) {
 	})
 }
 
-// TestC085StopWhileTheBrokerIsMute: sends that get no answer end with the stop,
+// TestStopEndsSendsToASilentBroker: sends that get no answer end with the stop,
 // and what was not confirmed is sent by the next start.
-func TestC085StopWhileTheBrokerIsMute(t *testing.T) {
+func TestStopEndsSendsToASilentBroker(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	stopWhileMute(t)
@@ -109,9 +109,9 @@ func stopWhileMute(t *testing.T) time.Duration {
 	return took
 }
 
-// TestC169QuietStop: stopping under load, again and again, is no error to
+// TestStopUnderLoadCausesNoError: stopping under load, again and again, is no error to
 // anybody, and nothing is lost or counted.
-func TestC169QuietStop(t *testing.T) {
+func TestStopUnderLoadCausesNoError(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	t.Run("sqlite, memqueue", func(t *testing.T) {

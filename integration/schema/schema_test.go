@@ -22,9 +22,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC145OthersMakeTheTables: the operator applies the texts, and the bus makes
+// TestBusRunsOnTablesThatOthersCreate: the operator applies the texts, and the bus makes
 // nothing. What is missing is named, and what is not needed is not missed.
-func TestC145OthersMakeTheTables(t *testing.T) {
+func TestBusRunsOnTablesThatOthersCreate(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	byHand := func(t *testing.T, store *gormstore.Store) {
@@ -79,9 +79,9 @@ func TestC145OthersMakeTheTables(t *testing.T) {
 	}
 }
 
-// TestC149Lengths: names that are too long are refused where they are given,
+// TestOverlongNamesAreRefused: names that are too long are refused where they are given,
 // before the transaction is touched, with the limit; all others arrive whole.
-func TestC149Lengths(t *testing.T) {
+func TestOverlongNamesAreRefused(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	const limit = 255
@@ -150,9 +150,9 @@ import "github.com/capbus/gocap"
 func main() { print(gocap.Options{}.WithDefaults().DefaultGroupName) }
 `
 
-// TestC188DefaultGroup: it is that of the program's package, whatever the binary
+// TestDefaultGroupFollowsTheMainPackage: it is that of the program's package, whatever the binary
 // is called, and there is none if the build information lacks it.
-func TestC188DefaultGroup(t *testing.T) {
+func TestDefaultGroupFollowsTheMainPackage(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	// Within the module, and where no test sees it that looks at all of its packages.

@@ -25,10 +25,10 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC189CredentialsRotate: a bus on a pool of the application's has no
+// TestBusFollowsRotatedCredentialsOfItsPool: a bus on a pool of the application's has no
 // connection and no credentials of its own. When these change, and all
 // connections are cut, it goes on with what the pool makes.
-func TestC189CredentialsRotate(t *testing.T) {
+func TestBusFollowsRotatedCredentialsOfItsPool(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	for name, pool := range map[string]func(t *testing.T) (dialector gorm.Dialector, rotate func()){

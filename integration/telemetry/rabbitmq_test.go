@@ -35,7 +35,7 @@ func TestBrokerRetryKeepsTheTraceAndCountsParkedMessages(t *testing.T) {
 	}
 }
 
-func TestC182NoSecretInSpansOrMetrics(t *testing.T) {
+func TestNoSecretInSpansOrMetrics(t *testing.T) {
 	t.Parallel()
 	const secret = "hunter2"
 	closed := fmt.Sprintf("://shop:%s@127.0.0.1:%d/shop", secret, testenv.FreePort(t))

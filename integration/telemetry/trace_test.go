@@ -49,7 +49,7 @@ func wantChild(t *testing.T, span sdktrace.ReadOnlySpan, kind trace.SpanKind, pa
 }
 
 // One process publishes, a second sends and fails twice, and a third succeeds and replies.
-func TestC163OneTraceAcrossRetriesRestartsAndReplies(t *testing.T) {
+func TestOneTraceAcrossRetriesRestartsAndReplies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		checkContext := func(ctx context.Context, _ int) error {
@@ -97,7 +97,7 @@ func TestC163OneTraceAcrossRetriesRestartsAndReplies(t *testing.T) {
 	})
 }
 
-func TestC165ParentAndSamplingDecision(t *testing.T) {
+func TestMessageKeepsItsParentAndSamplingDecision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		handled := make(chan trace.SpanContext, 10)

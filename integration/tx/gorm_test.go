@@ -44,11 +44,11 @@ func plug(ctx context.Context, db *gorm.DB) *gorm.DB {
 	return db
 }
 
-// TestC010FlavoursOfGorm: whatever stands between a *gorm.DB and its
+// TestPublishFindsTheTransactionOfEveryGormHandle: whatever stands between a *gorm.DB and its
 // transaction, the message is in that transaction; a *gorm.DB that is in none, or
 // writes nothing, is an error and no message. The flavours of TestTransactions
 // are more of the kind.
-func TestC010FlavoursOfGorm(t *testing.T) {
+func TestPublishFindsTheTransactionOfEveryGormHandle(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	eachSite(t, databases(), func(t *testing.T, s *site) {

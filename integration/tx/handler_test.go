@@ -58,9 +58,9 @@ func TestCaptestOnADatabase(t *testing.T) {
 	}
 }
 
-// TestC133HandlerInTransaction: a handler's writes and messages commit together, in the inbox
+// TestHandlersWritesAndMessagesCommitTogether: a handler's writes and messages commit together, in the inbox
 // transaction or in one that middleware opens. A failed commit is a failed attempt.
-func TestC133HandlerInTransaction(t *testing.T) {
+func TestHandlersWritesAndMessagesCommitTogether(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, db := range harness.Kinds() {

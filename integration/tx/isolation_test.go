@@ -55,10 +55,10 @@ func isolated(t *testing.T, db string) func(level string) *gormstore.Store {
 	}
 }
 
-// TestC155Isolation, and case C111: whatever isolation level sessions begin with,
+// TestBusWorksAtEveryDefaultIsolationLevel: whatever isolation level sessions begin with,
 // two instances do what they do beside transactions of the application; a
 // conflict with another instance costs no message an attempt.
-func TestC155Isolation(t *testing.T) {
+func TestBusWorksAtEveryDefaultIsolationLevel(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, db := range []string{"postgres", "mariadb"} {

@@ -26,9 +26,9 @@ import (
 const slowly = `CREATE TRIGGER slowly BEFORE INSERT ON cap_published WHEN NEW.name = 'slow' BEGIN
 	SELECT max(x) FROM (WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 2000000) SELECT x FROM c); END`
 
-// TestC013ContextEndsAtABadMoment: a message is sent if, and only if, the row of
+// TestMessageFollowsItsRowWheneverTheContextEnds: a message is sent if, and only if, the row of
 // its transaction is there, whatever the commit returned.
-func TestC013ContextEndsAtABadMoment(t *testing.T) {
+func TestMessageFollowsItsRowWheneverTheContextEnds(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	var j harness.Journal

@@ -39,10 +39,10 @@ func ordinary(tb testing.TB, conns int, prepare bool) *gormstore.Store {
 	return store
 }
 
-// TestC011SmallPool, and case C009: publishing takes no second connection, also
+// TestPublishTakesNoSecondConnection: publishing takes no second connection, also
 // where statements are prepared, in nested transactions, and while everything
 // else of the bus wants connections too.
-func TestC011SmallPool(t *testing.T) {
+func TestPublishTakesNoSecondConnection(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	preparing := func(c *sqlite.Config) { c.GORM.PrepareStmt = true }
@@ -96,9 +96,9 @@ func pooledMariaDB(tb testing.TB, dsn string) *gormstore.Store {
 	return store
 }
 
-// TestC009PreparedStatements: nested transactions of an application that prepares
+// TestNestedTransactionsLeakNoPreparedStatements: nested transactions of an application that prepares
 // its statements leave no prepared statement behind each.
-func TestC009PreparedStatements(t *testing.T) {
+func TestNestedTransactionsLeakNoPreparedStatements(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	server := testenv.StartMariaDB(t)

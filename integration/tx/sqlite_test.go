@@ -22,15 +22,15 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// Of TestC020TwoProcesses.
+// Of TestTwoProcessesPublishToOneFile.
 const (
 	busyWriters = 4
 	busyEach    = 10 // messages of a writer
 )
 
-// TestC020TwoProcesses: the publishers of two processes on one file, which read
+// TestTwoProcessesPublishToOneFile: the publishers of two processes on one file, which read
 // first, are not refused while both relay, handle and clean up.
-func TestC020TwoProcesses(t *testing.T) {
+func TestTwoProcessesPublishToOneFile(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	path := harness.SQLitePath(t)

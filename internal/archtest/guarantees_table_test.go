@@ -5,16 +5,16 @@ func guarantees() []guarantee {
 		title: "No loss",
 		bus:   []string{"cap/internal/enginetest.TestPublishBeforeStartAndAfterStopIsSentByTheNextStart", "cap/internal/enginetest.TestEveryGroupGetsMessagesPublishedDuringBrokerOutage", "internal/consumer.TestWhatCannotBeStoredIsNotAcked"},
 		storage: proofs{
-			"sqlite":   shown("integration/recovery.TestKilledAtRandomMoments", "integration/recovery.TestC024KilledBeforeItIsSettled/sqlite unavailable", "integration/recovery.TestC121KilledInAHandler"),
-			"postgres": shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestC024KilledBeforeItIsSettled/postgres unavailable", "integration/recovery.TestPostgresRestartsUnderLoad"),
-			"mysql":    shown("integration/recovery.TestSwarm/mariadb", "integration/recovery.TestC024KilledBeforeItIsSettled/mariadb unavailable", "integration/recovery.TestMariaDBRestartsUnderLoad"),
+			"sqlite":   shown("integration/recovery.TestKilledAtRandomMoments", "integration/recovery.TestUnconfirmedMessagesAreSentAfterAKill/sqlite unavailable", "integration/recovery.TestMessageIsHandledAgainAfterAKill"),
+			"postgres": shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestUnconfirmedMessagesAreSentAfterAKill/postgres unavailable", "integration/recovery.TestPostgresRestartsUnderLoad"),
+			"mysql":    shown("integration/recovery.TestSwarm/mariadb", "integration/recovery.TestUnconfirmedMessagesAreSentAfterAKill/mariadb unavailable", "integration/recovery.TestMariaDBRestartsUnderLoad"),
 			"memstore": shown("storage/memstore.TestIndexesHoldThroughRandomWork"),
 			"pgxstore": shown("storage/pgxstore.TestAbandonedCommitIsAtomic", "storage/pgxstore.TestConnectionThatWasCutInThePoolCostsNoAttempt"),
 			"mongodb":  shown("integration/torture.TestTorture/mongodb+rabbitmq", "integration/mongodb.TestPublishersOutlastAnElection", "integration/mongodb.TestRedeliveryDuringARestoreStaysWithTheBroker"),
 		},
 		carrier: carried("what was acked does not come again", "another consumer gets what a lost one had in flight").and(proofs{
 			"memqueue":  shown("transport/memqueue.TestStoredMeansAckedByEveryGroup", "transport/memqueue.TestNothingStoredIsLostUnderFaults", "integration/recovery.TestKilledAtRandomMoments"),
-			"rabbitmq":  shown("transport/rabbitmq.TestFaults/broker killed", "integration/delivery.TestC073SentMeansConfirmed", "integration/recovery.TestC073BrokerRestarts", "integration/delivery.TestBrokerRetryLosesNothing"),
+			"rabbitmq":  shown("transport/rabbitmq.TestFaults/broker killed", "integration/delivery.TestSentMeansConfirmed", "integration/recovery.TestBrokerRestartLosesNoSentMessage", "integration/delivery.TestBrokerRetryLosesNothing"),
 			"wmadapter": shown("integration/watermill.TestBrokerDiesAndComesBack"),
 			"sqlqueue":  shown("integration/sqlqueue.TestKilledConsumerIsTakenOver", "integration/sqlqueue.TestDatabaseRestarts", "integration/sqlqueue.TestRestoredTablesInvalidateCachedGroups"),
 			"kafka":     shown("integration/brokers.TestLeaderChange/kafka"),
@@ -50,9 +50,9 @@ func guarantees() []guarantee {
 		title: "Duplicates are dropped",
 		bus:   []string{"processor.TestEachSendHasTheSameMessage", "integration/delivery.TestRepeatedDeliveries", "internal/consumer.TestARepeatedMessageIsHandledOnce", "internal/consumer.TestARepeatedMessageInOneBatchIsHandledOnce"},
 		storage: stored("accept/dedup", "accept/concurrent", "accept/bytes").and(proofs{
-			"sqlite":   shown("integration/recovery.TestC022CutWhileSending/sqlite"),
-			"postgres": shown("integration/recovery.TestC022CutWhileSending/postgres"),
-			"mysql":    shown("integration/recovery.TestC022CutWhileSending/mariadb"),
+			"sqlite":   shown("integration/recovery.TestCutConnectionBreaksNoLaterSend/sqlite"),
+			"postgres": shown("integration/recovery.TestCutConnectionBreaksNoLaterSend/postgres"),
+			"mysql":    shown("integration/recovery.TestCutConnectionBreaksNoLaterSend/mariadb"),
 			"mongodb":  shown("integration/mongodb.TestRedeliveryWithoutTheUniqueIndexHasNoSecondEffect"),
 		}),
 		carrier: carried("the same id may be sent twice", "headers arrive as they were").and(proofs{
@@ -62,7 +62,7 @@ func guarantees() []guarantee {
 		}),
 	}, {
 		title: "One effect",
-		bus:   []string{"internal/consumer.TestEffectAndSuccessAreAtomic", "internal/consumer.TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce", "cap/internal/enginetest.TestPublishInAHandlerCommitsWithItsSuccess", "cap/internal/enginetest.TestReplyAndSuccessAreAtomic", "integration/tracking.TestOneEffectOfManyProcesses", "integration/tx.TestC133HandlerInTransaction", "integration/recovery.TestSwarm"},
+		bus:   []string{"internal/consumer.TestEffectAndSuccessAreAtomic", "internal/consumer.TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce", "cap/internal/enginetest.TestPublishInAHandlerCommitsWithItsSuccess", "cap/internal/enginetest.TestReplyAndSuccessAreAtomic", "integration/tracking.TestOneEffectOfManyProcesses", "integration/tx.TestHandlersWritesAndMessagesCommitTogether", "integration/recovery.TestSwarm"},
 		storage: stored("inboxtx/commit", "inboxtx/lost", "race/tx-or-takeover").and(proofs{
 			"sqlite":   shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/sqlite", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/sqlite"),
 			"postgres": shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/postgres", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/postgres", "storage/postgres.TestHandlerEndingItsTransactionDoesNotSucceed"),
@@ -74,9 +74,9 @@ func guarantees() []guarantee {
 		title: "Order of a key",
 		bus:   []string{"cap/internal/enginetest.TestKeysAreHandledInOrderThroughFailures", "cap/internal/enginetest.TestOrderOverInstances", "cap/internal/enginetest.TestAKeyThatWaitsHoldsUpNoOther", "cap/internal/enginetest.TestOrderedRequiresTransportSupport"},
 		storage: stored("heads/first", "heads/order-of-accept").and(proofs{
-			"sqlite":   shown("integration/ordering.TestNoInversionOnSQLite", "integration/delivery.TestC026Order/sqlite, memqueue"),
-			"postgres": shown("integration/ordering.TestNoInversionOnPostgres", "integration/delivery.TestC026Order/postgres, memqueue", "integration/delivery.TestC110LateCommit/postgres"),
-			"mysql":    shown("integration/delivery.TestC026Order/mariadb, memqueue", "integration/delivery.TestC110LateCommit/mariadb"),
+			"sqlite":   shown("integration/ordering.TestNoInversionOnSQLite", "integration/delivery.TestKeyKeepsItsOrderBehindAFailedSend/sqlite, memqueue"),
+			"postgres": shown("integration/ordering.TestNoInversionOnPostgres", "integration/delivery.TestKeyKeepsItsOrderBehindAFailedSend/postgres, memqueue", "integration/delivery.TestLateCommitIsNotSkipped/postgres"),
+			"mysql":    shown("integration/delivery.TestKeyKeepsItsOrderBehindAFailedSend/mariadb, memqueue", "integration/delivery.TestLateCommitIsNotSkipped/mariadb"),
 			"mongodb":  shown("integration/ordering.TestNoInversionOnMongoDB"),
 		}),
 		carrier: carried("an ordered group delivers to one receiver", "the next receiver goes on in order").and(proofs{
@@ -91,9 +91,9 @@ func guarantees() []guarantee {
 		}),
 	}, {
 		title: "Takeover in time",
-		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestC048LongHandler", "integration/delivery.TestC019ClockStepsBack", "cap/internal/enginetest.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveCrashesFailPermanently"},
+		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestHandlerThatOutlastsALeaseRunsOnce", "integration/delivery.TestClockThatStepsBackDoesNoHarm", "cap/internal/enginetest.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveCrashesFailPermanently"},
 		storage: stored("takeover/dead", "takeover/live", "takeover/shared").and(proofs{
-			"sqlite":   shown("integration/recovery.TestKilledAtRandomMoments", "integration/tx.TestC020TwoProcesses"),
+			"sqlite":   shown("integration/recovery.TestKilledAtRandomMoments", "integration/tx.TestTwoProcessesPublishToOneFile"),
 			"postgres": shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestMessageThatKillsItsProcess", "integration/drivers.TestAFrozenInstanceBlocksNoLeaseOrQueueLock"),
 			"mysql":    shown("integration/recovery.TestSwarm/mariadb", "integration/drivers.TestAFrozenInstanceBlocksNoLeaseOrQueueLock"),
 			"memstore": exempt("it ends with its process: no instance is left to take over"),
@@ -116,14 +116,14 @@ func guarantees() []guarantee {
 func moreGuarantees() []guarantee {
 	return []guarantee{{
 		title: "Terminal states are permanent",
-		bus:   []string{"integration/recovery.TestC039FinalStatesStay", "cap/internal/enginetest.TestAnOutcomeThatIsStoredTwiceIsCountedOnce", "cap/internal/enginetest.TestARequeueOfEveryState", "internal/engine.TestALeaseExpiresByTheClockBeforeItsTimerFires"},
+		bus:   []string{"integration/recovery.TestFinalStatesSurviveTakeovers", "cap/internal/enginetest.TestAnOutcomeThatIsStoredTwiceIsCountedOnce", "cap/internal/enginetest.TestARequeueOfEveryState", "internal/engine.TestALeaseExpiresByTheClockBeforeItsTimerFires"},
 		storage: stored("final/succeeded", "final/failed", "settle/not-owned", "race/settle-or-takeover").and(proofs{
 			"postgres": shown("integration/recovery.TestFrozenPastItsLease/postgres/lock=0"),
 			"mysql":    shown("integration/recovery.TestFrozenPastItsLease/mariadb/lock=0"),
 		}),
 	}, {
 		title: "Counted attempts",
-		bus:   []string{"processor.TestOutcomesOfASend", "processor.TestBrokerOutageCostsNoAttempt", "internal/consumer.TestAShutdownIsNoAttempt", "internal/consumer.TestALostLeaseIsNoAttempt", "processor.TestALostLeaseIsNoAttempt", "integration/recovery.TestC044RestartsAreNoFailures", "internal/engine.TestAStopChargesNothingThoughAHandlerDoesNotReturn"},
+		bus:   []string{"processor.TestOutcomesOfASend", "processor.TestBrokerOutageCostsNoAttempt", "internal/consumer.TestAShutdownIsNoAttempt", "internal/consumer.TestALostLeaseIsNoAttempt", "processor.TestALostLeaseIsNoAttempt", "integration/recovery.TestRestartsDoNotCountAsAttempts", "internal/engine.TestAStopChargesNothingThoughAHandlerDoesNotReturn"},
 		storage: stored("settle/retry", "settle/twice", "claim/release", "takeover/left").and(proofs{
 			"sqlite":   shown("integration/recovery.TestStoppedUnderLoad/sqlite"),
 			"postgres": shown("integration/recovery.TestStoppedUnderLoad/postgres"),
@@ -145,7 +145,7 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "Clean stop",
-		bus:   []string{"cap/internal/enginetest.TestStopReturnsInTimeWhateverAHandlerDoes", "cap/internal/enginetest.TestStopReturnsInTimeWhateverTheStorageDoes", "cap/internal/enginetest.TestStopWaitsForRunningHandlers", "cap/internal/enginetest.TestCommittedMessagesAreSentBeforeAJobEnds", "cap.TestStartAndStopUnderStress", "cap.TestTheBusStopsFirst", "integration/recovery.TestC169QuietStop"},
+		bus:   []string{"cap/internal/enginetest.TestStopReturnsInTimeWhateverAHandlerDoes", "cap/internal/enginetest.TestStopReturnsInTimeWhateverTheStorageDoes", "cap/internal/enginetest.TestStopWaitsForRunningHandlers", "cap/internal/enginetest.TestCommittedMessagesAreSentBeforeAJobEnds", "cap.TestStartAndStopUnderStress", "cap.TestTheBusStopsFirst", "integration/recovery.TestStopUnderLoadCausesNoError"},
 		storage: proofs{
 			"sqlite":   shown("integration/recovery.TestStoppedUnderLoad/sqlite", "storage/sqlite.TestCloseLeavesWhatNewWasGiven"),
 			"postgres": shown("integration/recovery.TestStoppedUnderLoad/postgres"),
@@ -155,7 +155,7 @@ func moreGuarantees() []guarantee {
 			"mongodb":  shown("integration/brokers.TestMatrix/mongodb+rabbitmq", "storage/mongodb.TestEndOfTheContextFreesTheDocuments"),
 		},
 		carrier: carried("receive ends with its context", "a group goes on after a stop", "a send ends with its context").and(proofs{
-			"rabbitmq":  shown("integration/recovery.TestC085StopWhileTheBrokerIsMute", "transport/rabbitmq.TestCallsToHangingBrokerTimeOut"),
+			"rabbitmq":  shown("integration/recovery.TestStopEndsSendsToASilentBroker", "transport/rabbitmq.TestCallsToHangingBrokerTimeOut"),
 			"wmadapter": shown("transport/wmadapter.TestHangingCallsAreBounded"),
 			"sqlqueue":  shown("integration/sqlqueue.TestCallsToHangingDatabaseTimeOut"),
 		}),
@@ -189,9 +189,9 @@ func moreGuarantees() []guarantee {
 		title: "The committer waits for no broker",
 		bus:   []string{"cap/internal/enginetest.TestPublishDoesNotNeedTheBroker", "cap/internal/enginetest.TestUnavailableBrokerDoesNotFailStart", "cap/internal/enginetest.TestPublishWhileStoppingLosesNothing"},
 		storage: proofs{
-			"sqlite":   shown("integration/delivery.TestC028NoTransactionWhileSending/sqlite"),
-			"postgres": shown("integration/delivery.TestC028NoTransactionWhileSending/postgres"),
-			"mysql":    shown("integration/delivery.TestC028NoTransactionWhileSending/mariadb"),
+			"sqlite":   shown("integration/delivery.TestNoTransactionWhileSending/sqlite"),
+			"postgres": shown("integration/delivery.TestNoTransactionWhileSending/postgres"),
+			"mysql":    shown("integration/delivery.TestNoTransactionWhileSending/mariadb"),
 			"memstore": shown("cap/internal/enginetest.TestPublishDoesNotNeedTheBroker"),
 			"pgxstore": shown("integration/delivery.TestCommitsContinueWhileASendHangs/pgx"),
 			"mongodb":  shown("integration/delivery.TestCommitsContinueWhileASendHangs/mongodb"),
@@ -210,7 +210,7 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "Bounded memory and logs",
-		bus:   []string{"internal/consumer.TestBytesInFlightAreBounded", "internal/consumer.TestOneMessageOfManySubscriptionsIsStored", "internal/consumer.TestReceivingPausesWhileTheWorkersAreFull", "processor.TestLargeBodiesAreBounded", "processor.TestErrorsArePaced", "internal/engine.TestErrorsOfTheDatabaseAreLoggedSeldom", "integration/delivery.TestC178LargeBodies", "integration/security.TestHostileMessages/memqueue"},
+		bus:   []string{"internal/consumer.TestBytesInFlightAreBounded", "internal/consumer.TestOneMessageOfManySubscriptionsIsStored", "internal/consumer.TestReceivingPausesWhileTheWorkersAreFull", "processor.TestLargeBodiesAreBounded", "processor.TestErrorsArePaced", "internal/engine.TestErrorsOfTheDatabaseAreLoggedSeldom", "integration/delivery.TestLargeBodiesAreNotAllInMemory", "integration/security.TestHostileMessages/memqueue"},
 		storage: stored("limits/bytes", "limits/takeover-bytes").and(proofs{
 			"postgres": shown("storage/postgres.TestHistoryDoesNotSlowPolls"),
 			"mysql":    shown("storage/mysql.TestLargeBodies"),
@@ -219,12 +219,12 @@ func moreGuarantees() []guarantee {
 		}),
 		carrier: carried("a window of one", "deliver blocks while the workers are full").and(proofs{
 			"memqueue": shown("integration/security.TestHostileMessages/memqueue"),
-			"rabbitmq": shown("transport/rabbitmq.TestLargeBodiesMakeTheWindowSmaller", "integration/security.TestHostileMessages/rabbitmq", "integration/delivery.TestC084Prefetch"),
+			"rabbitmq": shown("transport/rabbitmq.TestLargeBodiesMakeTheWindowSmaller", "integration/security.TestHostileMessages/rabbitmq", "integration/delivery.TestSlowInstanceLeavesTheQueueToOthers"),
 			"sqlqueue": shown("integration/sqlqueue.TestRowsAreDeletedOnceAllGroupsAck"),
 		}),
 	}, {
 		title: "One bad message holds up no other",
-		bus:   []string{"internal/consumer.TestMessageWithInvalidTopicIsStoredAsFailed", "subscribe/internal/bustest.TestWhatCannotBeDecodedFailsAtOnceWithItsBody", "processor.TestOneRefusedMessageOfABatchFailsAlone", "processor.TestUnroutableCostsNoAttempt", "integration/delivery.TestC028NoTransactionWhileSending"},
+		bus:   []string{"internal/consumer.TestMessageWithInvalidTopicIsStoredAsFailed", "subscribe/internal/bustest.TestWhatCannotBeDecodedFailsAtOnceWithItsBody", "processor.TestOneRefusedMessageOfABatchFailsAlone", "processor.TestUnroutableCostsNoAttempt", "integration/delivery.TestNoTransactionWhileSending"},
 		storage: stored("accept/any-bytes", "accept/long-id").and(proofs{
 			"sqlite":   shown("storage/sqlite.TestOneBadRowDoesNotStallItsBatch"),
 			"postgres": shown("storage/postgres.TestContentRoundTrips"),
@@ -232,7 +232,7 @@ func moreGuarantees() []guarantee {
 		}),
 		carrier: carried("a name that cannot be sent harms no other message", "a message that is too large is refused alone").and(proofs{
 			"memqueue":  only("integration/security.TestLimitsOfForeignMessages", "transport/memqueue.TestConformance/a name that cannot be sent harms no other message"),
-			"rabbitmq":  shown("integration/delivery.TestRabbitMQForeignMessages", "integration/delivery.TestC094OversizeOnRabbitMQ"),
+			"rabbitmq":  shown("integration/delivery.TestRabbitMQForeignMessages", "integration/delivery.TestOversizeMessageFailsAloneOnRabbitMQ"),
 			"wmadapter": only("transport/wmadapter.TestOneBadMessageFailsAlone", "transport/wmadapter.TestConformance/a name that cannot be sent harms no other message"),
 			"sqlqueue":  shown("integration/sqlqueue.TestUnsendableMessageFailsAlone"),
 		}),
@@ -261,10 +261,10 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "Delays",
-		bus:   []string{"cap/internal/enginetest.TestDelayedMessagesLeaveInTimeAndNotBefore", "cap/internal/enginetest.TestDelaysHoldAcrossARestart", "cap/internal/enginetest.TestAMessageIsSentOrCancelled", "integration/delivery.TestC066ManyDueAtOnce"},
+		bus:   []string{"cap/internal/enginetest.TestDelayedMessagesLeaveInTimeAndNotBefore", "cap/internal/enginetest.TestDelaysHoldAcrossARestart", "cap/internal/enginetest.TestAMessageIsSentOrCancelled", "integration/delivery.TestManyDueAtOnceAreEachSentOnce"},
 		storage: stored("append/delay", "append/due-at", "claim/delayed", "operate/cancel-race").and(proofs{
 			"sqlite":   shown("integration/delivery.TestNoDelayedMessageIsEarlyAfterAKill"),
-			"postgres": shown("storage/postgres.TestDatabasesClockDecides", "integration/delivery.TestC071ClockSkew"),
+			"postgres": shown("storage/postgres.TestDatabasesClockDecides", "integration/delivery.TestOnlyTheDatabasesClockDecides"),
 			"mysql":    shown("storage/mysql.TestTimestampsComeFromTheServer"),
 		}),
 	}, {

@@ -46,9 +46,9 @@ func TestIDsAreUnique(t *testing.T) {
 	})
 }
 
-// TestC019ClockStepsBack: ids go on without a pause or a repetition when the
+// TestClockThatStepsBackDoesNoHarm: ids go on without a pause or a repetition when the
 // clock steps back, by 26 years here, and forward again.
-func TestC019ClockStepsBack(t *testing.T) {
+func TestClockThatStepsBackDoesNoHarm(t *testing.T) {
 	t.Parallel()
 	seen := map[[16]byte]bool{}
 	some := func() (at uint64) {
