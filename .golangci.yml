@@ -97,7 +97,7 @@ linters:
       - linters: [staticcheck]
         text: "SA1019: .*[.](TraitsOf|ValidateOrders|Extend|AdvanceClock|FlushBroadcasts) is deprecated"
       # Programs print, and are where contexts begin.
-      - path: ^(bench|examples|internal/cmd)/
+      - path: ^(bench|examples|internal/testkit/cmd)/
         linters: [forbidigo]
         text: (fmt\.Print|context\.Background)
       # Examples and benchmarks have no t.Context(); where a test has one,

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/setting"
+	"github.com/capbus/gocap/internal/util/setting"
 )
 
 // Settings is the gocap section of a configuration file, as any YAML, JSON or TOML library

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/setting"
+	"github.com/capbus/gocap/internal/util/setting"
 )
 
 // LoadFile is Load for the section "cap", in any case, of a configuration file. unmarshal is

@@ -352,7 +352,7 @@ fi
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
 if [[ " ${flags[*]-} " != *" -short "* && $part != bus ]]; then # these tests need no server
 	echo "test.sh: building, and starting the servers; with empty caches, the first results take a few minutes"
-	go build -o bin/services ./internal/cmd/services
+	go build -o bin/services ./internal/testkit/cmd/services
 	run=("${services[@]}" "${run[@]}")
 fi
 status=0 interrupted=''

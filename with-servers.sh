@@ -14,5 +14,5 @@ if (($# == 0)); then
 fi
 export GOCAP_OWN_SERVICES=${GOCAP_OWN_SERVICES:-1} # the settings of a running server are unknown
 export TMPDIR=${TMPDIR:-/var/tmp}                  # /tmp is often in memory, where fsync costs nothing
-go -C "$root" build -o bin/services ./internal/cmd/services
+go -C "$root" build -o bin/services ./internal/testkit/cmd/services
 exec "$root/bin/services" -durable "$@"

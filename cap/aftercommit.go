@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/storage"
 )

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"

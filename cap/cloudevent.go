@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/codec/cloudevent"
-	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/message/payload"
 )
 
 // WithCloudEvent publishes the message as the data of a CloudEvent. e needs a Source, and no Data.

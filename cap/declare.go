@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/diag/safeerr"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/transport"
 )
 

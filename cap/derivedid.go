@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

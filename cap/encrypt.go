@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/storage"
 )
 

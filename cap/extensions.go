@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/fanout"
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/consumer/fanout"
 )
 
 // BusFromContext returns the bus whose handler runs with ctx, or nil outside a handler.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/fanout"
+	"github.com/capbus/gocap/internal/consumer/fanout"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"

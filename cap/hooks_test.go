@@ -12,7 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"

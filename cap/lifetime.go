@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 )
 
 // WithLifetime lets a message expire d after it is due, for content such as a login code or a price. No

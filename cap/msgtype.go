@@ -8,7 +8,7 @@ import (
 
 	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/msgtype"
+	"github.com/capbus/gocap/internal/message/msgtype"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/standby"
+	"github.com/capbus/gocap/internal/diag/clip"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/standby"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )

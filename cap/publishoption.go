@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/codec/cloudevent"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/recordheader"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/recordheader"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
-	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/message/envelope"
 )
 
 // reply publishes the reply of the handler that runs with ctx.

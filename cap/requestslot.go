@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/capbus/gocap/internal/callsite"
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/diag/callsite"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
 )
 

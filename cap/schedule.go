@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/calendar"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/schedule"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/schedule/calendar"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

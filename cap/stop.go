@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/transport"
 )
 

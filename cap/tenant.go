@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/capbus/gocap/internal/tenant"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/tenant"
+	"github.com/capbus/gocap/internal/message/wire"
 )
 
 // ContextWithTenant returns a context whose messages and sagas belong to the named tenant. An empty

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/diag/clip"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/schedule"
-	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

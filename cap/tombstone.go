@@ -3,8 +3,8 @@ package cap
 import (
 	"reflect"
 
-	"github.com/capbus/gocap/internal/recordheader"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/recordheader"
+	"github.com/capbus/gocap/internal/message/wire"
 )
 
 // WithTombstone publishes a Kafka record with a null value, which deletes its key from a compacted topic.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/subscribe"
 )

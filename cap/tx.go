@@ -8,10 +8,10 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/txsession"
-	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/consumer/fanout"
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/fanout"
-	"github.com/capbus/gocap/internal/payload"
-	"github.com/capbus/gocap/internal/tenant"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/diag/clip"
+	"github.com/capbus/gocap/internal/message/payload"
+	"github.com/capbus/gocap/internal/message/tenant"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

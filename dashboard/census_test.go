@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/dashboard"
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
 )
 

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/capbus/gocap/internal/textdiff"
+	"github.com/capbus/gocap/internal/util/textdiff"
 	"github.com/capbus/gocap/operator"
 )
 

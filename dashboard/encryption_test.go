@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/dashboard"
-	"github.com/capbus/gocap/internal/testbuffer"
+	"github.com/capbus/gocap/internal/testkit/testbuffer"
 	"github.com/capbus/gocap/storage/memstore"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/dashboard"
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

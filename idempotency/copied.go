@@ -5,8 +5,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )

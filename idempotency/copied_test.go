@@ -7,7 +7,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/memtracker"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )

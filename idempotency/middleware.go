@@ -8,8 +8,8 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

@@ -15,7 +15,7 @@ import (
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/memtracker"
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/capbus/gocap/internal/textmatch"
+	"github.com/capbus/gocap/operator/internal/textmatch"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/randomid"
+	"github.com/capbus/gocap/operator/internal/randomid"
 )
 
 // Cause reduces an error text to what similar failures share: the start of its first

@@ -10,8 +10,8 @@ import (
 	"maps"
 	"unicode/utf8"
 
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

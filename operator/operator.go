@@ -13,9 +13,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 

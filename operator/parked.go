@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/textmatch"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/operator/internal/textmatch"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/overdue"
+	"github.com/capbus/gocap/internal/metadata/overdue"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/capbus/gocap/internal/textmatch"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/operator/internal/textmatch"
 	"github.com/capbus/gocap/storage"
 )
 

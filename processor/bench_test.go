@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"

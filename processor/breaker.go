@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // probeTimeout bounds one probe of a broker that is unavailable.

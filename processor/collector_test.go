@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"

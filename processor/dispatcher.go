@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ratelog"
-	"github.com/capbus/gocap/internal/unroutable"
+	"github.com/capbus/gocap/internal/engine/unroutable"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

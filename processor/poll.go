@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // pollTimeout bounds one reading of rows; a database that hangs must not hang

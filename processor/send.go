@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/diag/safeerr"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/safeerr"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

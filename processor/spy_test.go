@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

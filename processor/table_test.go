@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

@@ -3,7 +3,7 @@ package processor
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

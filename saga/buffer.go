@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )

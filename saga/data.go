@@ -9,7 +9,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/internal/message/jsonbody"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
-	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )

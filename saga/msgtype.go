@@ -3,7 +3,7 @@ package saga
 import (
 	"reflect"
 
-	"github.com/capbus/gocap/internal/msgtype"
+	"github.com/capbus/gocap/internal/message/msgtype"
 	"github.com/capbus/gocap/transport"
 )
 

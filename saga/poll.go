@@ -10,10 +10,10 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/ratelog"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/transport"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"

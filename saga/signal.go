@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/jsonbody"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/message/jsonbody"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

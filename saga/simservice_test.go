@@ -13,8 +13,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	handling "github.com/capbus/gocap/internal/consumer/attempt"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"

@@ -11,9 +11,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/tenant"
 )
 
 // addTenant returns the headers of a new saga with the tenant of ctx, unless they name one.

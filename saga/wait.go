@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/standby"
+	"github.com/capbus/gocap/internal/bridge/standby"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
-	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

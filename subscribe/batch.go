@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/handlercall"
 )
 
 // MaxBatchSize is the largest size of Batch.

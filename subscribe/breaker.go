@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/consumer/circuit"
 )
 
 const maxBreakerWindow = 1000

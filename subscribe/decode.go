@@ -6,8 +6,8 @@ import (
 	"reflect"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
-	"github.com/capbus/gocap/internal/payload"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/payload"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 )
 

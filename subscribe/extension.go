@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/transport"
 )
 

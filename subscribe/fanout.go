@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/fanout"
+	"github.com/capbus/gocap/internal/consumer/fanout"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

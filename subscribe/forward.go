@@ -3,8 +3,8 @@ package subscribe
 import (
 	"context"
 
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/storage"
 )
 

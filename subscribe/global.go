@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/capbus/gocap/internal/limit"
+	"github.com/capbus/gocap/internal/consumer/limit"
 )
 
 const (

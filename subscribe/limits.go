@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/payload"
-	"github.com/capbus/gocap/internal/recordheader"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/payload"
+	"github.com/capbus/gocap/internal/message/recordheader"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 )
 

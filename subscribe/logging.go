@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/diag/clip"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/transport"
 )
 

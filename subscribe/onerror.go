@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/transport"
 )
 

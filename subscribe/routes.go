@@ -9,11 +9,11 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/capbus/gocap/internal/bridge/hidden"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/hidden"
-	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -12,12 +12,12 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/consumer/circuit"
+	"github.com/capbus/gocap/internal/consumer/limit"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/transport"
 )
 

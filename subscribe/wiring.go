@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

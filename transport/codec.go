@@ -9,7 +9,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/internal/message/jsonbody"
 )
 
 // Codec turns values into bodies and back. It must be safe for concurrent use.

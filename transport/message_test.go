@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -76,7 +76,7 @@ jobs:
           path: |
             ~/.cache/gocap-jars
             ~/.cache/gocap-conda
-          key: servers-${{ matrix.part }}-${{ hashFiles('internal/testenv/*') }}
+          key: servers-${{ matrix.part }}-${{ hashFiles('internal/testkit/testenv/*') }}
       - run: GOCAP_FULL_OUTPUT=/tmp/${{ matrix.part }}.log .ci/run ${{ matrix.part }}
       - name: Keep the output of the tests
         if: ${{ !cancelled() }}

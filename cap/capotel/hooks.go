@@ -17,7 +17,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/consumer/attempt"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

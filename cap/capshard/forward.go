@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/safeerr"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/diag/safeerr"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

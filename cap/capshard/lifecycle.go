@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

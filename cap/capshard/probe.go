@@ -4,8 +4,8 @@ import (
 	"context"
 	"strings"
 
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

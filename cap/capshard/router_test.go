@@ -14,8 +14,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/contract"
-	"github.com/capbus/gocap/internal/msgtype"
+	"github.com/capbus/gocap/internal/message/contract"
+	"github.com/capbus/gocap/internal/message/msgtype"
 )
 
 // contractVariable has one of the values below it, or none.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/transport"
 )

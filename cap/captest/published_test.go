@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/codec/cloudevent"
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage/memstore"
 )
 

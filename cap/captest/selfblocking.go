@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/subscribe"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/testspy"
+	"github.com/capbus/gocap/internal/testkit/testspy"
 )
 
 type spy struct{ *testspy.Spy }

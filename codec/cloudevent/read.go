@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/internal/message/jsonbody"
 	"github.com/capbus/gocap/transport"
 )
 

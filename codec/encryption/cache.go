@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/diag/safeerr"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/transport"
 )
 

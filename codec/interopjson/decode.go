@@ -13,7 +13,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	jsonv1 "github.com/go-json-experiment/json/v1"
 
-	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/internal/message/jsonbody"
 )
 
 // Decode implements transport.Codec.

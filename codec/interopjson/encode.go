@@ -16,8 +16,8 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 	jsonv1 "github.com/go-json-experiment/json/v1"
 
-	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/internal/diag/clip"
+	"github.com/capbus/gocap/internal/message/jsonbody"
 	"github.com/capbus/gocap/transport"
 )
 

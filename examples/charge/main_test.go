@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"github.com/capbus/gocap/internal/examplelog"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
 )
 
 // What the program prints, whatever the moment.

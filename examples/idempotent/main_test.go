@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }

@@ -20,9 +20,9 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/examples/layered/bank"
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 const childVariable = "LAYERED_CHILD_DB"

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 //nolint:paralleltest // the stories are parallel, where the linter does not look

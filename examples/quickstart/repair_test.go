@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 func (s stories) repair(t *testing.T) {

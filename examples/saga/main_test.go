@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/capbus/gocap/internal/examplelog"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
 )
 
 func TestSuccessRefusalAndTimeout(t *testing.T) {

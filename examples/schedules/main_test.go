@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 

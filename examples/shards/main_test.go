@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/examplelog"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
 )
 
 func TestEachCustomerIsChargedInTheirShard(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/examples/sqlc/db"
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/subscribe"
 )

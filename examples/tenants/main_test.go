@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/dashboard"
-	"github.com/capbus/gocap/internal/examplelog"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
 )
 
 func must(t *testing.T, err error) {

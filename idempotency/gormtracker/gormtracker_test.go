@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/idempotency/gormtracker"
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }

@@ -10,11 +10,11 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/nativetx"
 	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/util/await"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.

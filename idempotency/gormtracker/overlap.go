@@ -9,7 +9,7 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 )
 
 var errOverlap = errors.New("gormtracker: the transaction was rolled back, because a Once failed while another call was using it")

@@ -20,8 +20,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/util/await"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.

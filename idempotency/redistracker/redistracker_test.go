@@ -14,9 +14,9 @@ import (
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/redistracker"
 	"github.com/capbus/gocap/idempotency/trackertest"
-	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/idempotency/redistracker"
-	"github.com/capbus/gocap/internal/testbuffer"
+	"github.com/capbus/gocap/internal/testkit/testbuffer"
 )
 
 // lateClient confirms a claim after a minute, and reports the key of each command.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/memtracker"
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport/nats"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqs"
 )

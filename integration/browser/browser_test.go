@@ -12,8 +12,8 @@ import (
 	"github.com/go-rod/rod/lib/proto"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // tab is a browser tab. Its lookups wait until they match.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

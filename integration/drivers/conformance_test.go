@@ -9,7 +9,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/storagetest"

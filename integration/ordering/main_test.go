@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 )
 
 // childEnv makes this binary an instance.

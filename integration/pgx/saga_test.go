@@ -10,7 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/pgxstore"

@@ -23,7 +23,7 @@ import (
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/idempotency/redistracker"
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxstore"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/rocketmq"
 )

@@ -19,7 +19,7 @@ import (
 	"github.com/capbus/gocap/internal/address"
 	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
 	"github.com/capbus/gocap/internal/sqltx/pgpool"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/transport/rabbitmq"

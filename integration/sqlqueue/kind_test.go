@@ -11,7 +11,7 @@ import (
 	mydriver "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"

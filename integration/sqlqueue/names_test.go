@@ -5,7 +5,7 @@ import (
 
 	mydriver "github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 

@@ -20,8 +20,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/subscribe"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 // The safeguards that an instance can have switched off.

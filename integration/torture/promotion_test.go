@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 // TestPromotion replaces the primary under the outbox and the inbox, as a hosted PostgreSQL does.

@@ -12,7 +12,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 // patience is for processes that start, rest and end on a machine with other things to

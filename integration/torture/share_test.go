@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 )
 

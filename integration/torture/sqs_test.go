@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/internal/awssim"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqs"
 )

@@ -16,8 +16,8 @@ import (
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/idempotency/trackertest"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 func TestMigrateNamesSchemaDifferences(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 )
 
 // childEnv makes this binary one of the processes that work on one key.

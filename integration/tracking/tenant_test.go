@@ -12,8 +12,8 @@ import (
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/idempotency/trackertest"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // withTenant runs a test on a pool of one connection, beside a schema with a copy of the

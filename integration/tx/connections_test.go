@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/storage"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

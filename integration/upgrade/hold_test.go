@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/integration/upgrade/service/format9"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // release is a commit whose data and instances must keep working.

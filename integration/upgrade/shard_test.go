@@ -5,7 +5,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // testShards has one version forward the messages that the other has left in the home inbox.

@@ -8,7 +8,7 @@ import (
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/integration/upgrade/service/format7"
 	"github.com/capbus/gocap/integration/upgrade/service/format9"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/transporttest"
 	"github.com/capbus/gocap/transport/wmadapter"

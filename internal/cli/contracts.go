@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/capbus/gocap/internal/contract"
+	"github.com/capbus/gocap/internal/message/contract"
 )
 
 func (a *app) contractsCommand() *cobra.Command {

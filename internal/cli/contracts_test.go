@@ -10,7 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/internal/testspy"
+	"github.com/capbus/gocap/internal/testkit/testspy"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/capbus/gocap/internal/textdiff"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/util/textdiff"
 	"github.com/capbus/gocap/operator"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/capbus/gocap/internal/address"
-	"github.com/capbus/gocap/internal/capimport"
+	"github.com/capbus/gocap/internal/cli/capimport"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/consumer/attempt"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage"
 )

@@ -7,9 +7,9 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

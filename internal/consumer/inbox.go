@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/tenant"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

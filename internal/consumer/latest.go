@@ -7,7 +7,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

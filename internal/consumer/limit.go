@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/limit"
+	"github.com/capbus/gocap/internal/consumer/limit"
 )
 
 func (rt *route) addLimiters(of string) {

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/consumer/admission"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // When long handlers occupy all workers of a pool, a subscription can count only on those that it has,

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/consumer/circuit"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/consumer/admission"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

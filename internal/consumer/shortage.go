@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/capbus/gocap/internal/cputime"
+	"github.com/capbus/gocap/internal/consumer/cputime"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/election"
+	"github.com/capbus/gocap/internal/consumer/election"
 )
 
 // elect implements transport.Source.Elect.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/admission"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

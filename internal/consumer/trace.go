@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

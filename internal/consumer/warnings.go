@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/diag/advice"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/capbus/gocap/internal/diag/safeerr"
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 

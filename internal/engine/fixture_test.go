@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

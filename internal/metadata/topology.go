@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/capbus/gocap/internal/unroutable"
+	"github.com/capbus/gocap/internal/engine/unroutable"
 	"github.com/capbus/gocap/operator"
 )
 

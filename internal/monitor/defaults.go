@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/extension"
 )
 
 // riskyDefaults describes the defaults that a service in production should replace. They are not among

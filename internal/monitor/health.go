@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/diag/clip"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/overdue"
+	"github.com/capbus/gocap/internal/metadata/overdue"
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/engine/unroutable"
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
-	"github.com/capbus/gocap/internal/unroutable"
 	"github.com/capbus/gocap/processor"
 )
 

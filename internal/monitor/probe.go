@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/tenant"
 )
 
 // probeLimit bounds one check.

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/transport"
 )

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"

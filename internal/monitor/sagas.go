@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/bridge/extension"
 )
 
 // inspectSagas adds the state of the sagas that the bus coordinates.

@@ -10,7 +10,7 @@ import (
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/overdue"
+	"github.com/capbus/gocap/internal/metadata/overdue"
 	"github.com/capbus/gocap/operator"
 )
 

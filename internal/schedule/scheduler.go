@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/internal/control"

@@ -5,9 +5,9 @@ import (
 	"database/sql"
 	"sync/atomic"
 
+	"github.com/capbus/gocap/internal/bridge/startctx"
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/internal/sqltx/keptconn"
-	"github.com/capbus/gocap/internal/startctx"
 )
 
 // engineKeeper keeps connections for the engines' statements.

@@ -3,7 +3,7 @@ package gormstore
 import (
 	"testing"
 
-	"github.com/capbus/gocap/internal/startctx"
+	"github.com/capbus/gocap/internal/bridge/startctx"
 )
 
 func TestProbeGetsTheValuesOfTheLatestStart(t *testing.T) {

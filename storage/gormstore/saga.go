@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/sagabatch"
-	"github.com/capbus/gocap/internal/standby"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/standby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"database/sql"
 
-	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

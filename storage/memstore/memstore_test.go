@@ -3,7 +3,7 @@ package memstore_test
 import (
 	"testing"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/storage/storagetest"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/control"
 	"github.com/capbus/gocap/storage/internal/rowfilter"

@@ -10,7 +10,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/mongodb"
 	"github.com/capbus/gocap/storage/storagetest"

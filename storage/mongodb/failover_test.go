@@ -13,7 +13,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/mongodb"
 )

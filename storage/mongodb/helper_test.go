@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/mongodb"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/mongodb"
 )

@@ -13,9 +13,9 @@ import (
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/internal/sqltx/mysqltx"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -3,7 +3,7 @@ package mysql_test
 import (
 	"testing"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 // These tests depend on plans, locks or privileges, in which MySQL differs from MariaDB.

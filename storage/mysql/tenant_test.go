@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 

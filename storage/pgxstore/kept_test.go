@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/capbus/gocap/internal/bridge/startctx"
 	"github.com/capbus/gocap/internal/sqltx/nativetx"
-	"github.com/capbus/gocap/internal/startctx"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // The hook has no context, and runs on the goroutine of the engines' next statement.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )

@@ -3,8 +3,8 @@ package storagetest
 import (
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 )
 

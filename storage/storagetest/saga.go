@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -3,7 +3,7 @@ package storagetest
 import (
 	"testing"
 
-	"github.com/capbus/gocap/internal/testspy"
+	"github.com/capbus/gocap/internal/testkit/testspy"
 )
 
 // observe runs a case without failing t.

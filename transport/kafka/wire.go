@@ -9,8 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/capbus/gocap/internal/recordheader"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/recordheader"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )

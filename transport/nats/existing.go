@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 var errStillRead = errors.New("the group receives once every instance that reads through it has stopped")

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/capbus/gocap/internal/recordheader"
+	"github.com/capbus/gocap/internal/message/recordheader"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/diag/advice"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )

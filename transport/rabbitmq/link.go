@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/address"
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // link opens one connection on demand. Concurrent callers share the attempt.

@@ -10,8 +10,8 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/capbus/gocap/internal/handover"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/bridge/handover"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )

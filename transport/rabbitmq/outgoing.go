@@ -10,7 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/await"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // minRenewalWait spaces the calls of a hook whose token is about to expire.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/internal/remoting"
+	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/remoting"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )

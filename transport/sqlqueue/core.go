@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/transport"
 )
 

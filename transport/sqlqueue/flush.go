@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // maxAnswers bounds one statement.

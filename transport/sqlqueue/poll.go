@@ -13,7 +13,7 @@ import (
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 )
 

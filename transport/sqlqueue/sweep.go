@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 const (

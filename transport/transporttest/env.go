@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/capbus/gocap/internal/testspy"
+	"github.com/capbus/gocap/internal/testkit/testspy"
 )
 
 // watch runs one case on a broker in a bubble, where waiting costs nothing.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/transport"
 )
 

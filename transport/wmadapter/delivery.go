@@ -7,7 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )

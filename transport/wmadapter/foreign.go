@@ -6,7 +6,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/diag/safeerr"
 )
 
 // maxAbandoned limits the calls into foreign code that have not returned in time.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/transporttest"
 	"github.com/capbus/gocap/transport/wmadapter"

@@ -22,7 +22,7 @@ runs:
       env:
         NAME: ${{ inputs.cache }}
         PERIOD: ${{ inputs.cache == 'fuzz' && '%F' || '%G-%V' }}
-        VERSIONS: ${{ hashFiles('**/go.sum', 'internal/testenv/*') }}
+        VERSIONS: ${{ hashFiles('**/go.sum', 'internal/testkit/testenv/*') }}
       run: |
         cat >>"$GITHUB_OUTPUT" <<END
         key=$NAME-$VERSIONS-$(date -u "+$PERIOD")

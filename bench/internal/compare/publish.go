@@ -19,7 +19,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxtx"

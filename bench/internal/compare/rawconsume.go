@@ -12,7 +12,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 )
 
 // linger is how long an unfinished batch waits for more.

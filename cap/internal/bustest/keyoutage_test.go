@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

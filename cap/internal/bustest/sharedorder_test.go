@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
-	"github.com/capbus/gocap/internal/recordheader"
+	"github.com/capbus/gocap/internal/message/recordheader"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"

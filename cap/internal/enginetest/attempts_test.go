@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/subscribe"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )

@@ -14,8 +14,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/examples/fxservice/services"
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 

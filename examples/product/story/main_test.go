@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 func TestStory(t *testing.T) {

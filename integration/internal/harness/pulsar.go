@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 // PulsarProxy returns one address for both a node's binary protocol and its HTTP API, which it

@@ -8,7 +8,7 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"

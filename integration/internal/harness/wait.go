@@ -7,7 +7,7 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // PendingRowsSQL counts the outbox and inbox rows that still need work.

@@ -3,7 +3,7 @@ package attempt
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 

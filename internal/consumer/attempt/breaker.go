@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/consumer/circuit"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )

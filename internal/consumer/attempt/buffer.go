@@ -4,9 +4,9 @@ import (
 	"iter"
 	"sync"
 
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/message/envelope"
 )
 
 // bufferSlot holds an attempt's handlercall.Buffer. Buffering ends once middleware uses the

@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"runtime/debug"
 
+	"github.com/capbus/gocap/internal/diag/safeerr"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/envelope"
-	"github.com/capbus/gocap/internal/recordheader"
-	"github.com/capbus/gocap/internal/safeerr"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/message/recordheader"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/transport"
 )
 

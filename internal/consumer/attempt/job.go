@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/consumer/circuit"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

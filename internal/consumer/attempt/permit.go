@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/limit"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/storage"
 )
 

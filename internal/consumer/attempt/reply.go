@@ -9,11 +9,11 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

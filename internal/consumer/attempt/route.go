@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/consumer/circuit"
+	"github.com/capbus/gocap/internal/consumer/limit"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

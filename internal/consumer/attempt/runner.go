@@ -9,14 +9,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
-	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/consumer/circuit"
 	"github.com/capbus/gocap/internal/consumer/identity"
+	"github.com/capbus/gocap/internal/consumer/limit"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/limit"
-	"github.com/capbus/gocap/internal/payload"
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 )
 
 // Hooks are the hooks of subscribe.Trace that an attempt calls.

@@ -3,8 +3,8 @@ package identity
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/codec/cloudevent"
-	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/recordheader"
-	"github.com/capbus/gocap/internal/safeerr"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/diag/clip"
+	"github.com/capbus/gocap/internal/diag/safeerr"
+	"github.com/capbus/gocap/internal/message/recordheader"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 )
 

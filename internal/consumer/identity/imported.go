@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

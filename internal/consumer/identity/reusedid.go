@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 

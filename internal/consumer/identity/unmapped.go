@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/diag/advice"
 	"github.com/capbus/gocap/transport"
 )
 

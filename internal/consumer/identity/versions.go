@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
 

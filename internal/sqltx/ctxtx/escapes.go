@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/capbus/gocap/internal/advice"
-	"github.com/capbus/gocap/internal/callsite"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/callsite"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/sqltx/conncheck"
-	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // TestDroppedConnectionsDoNotDelayStatements: a statement that would meet them one after the other

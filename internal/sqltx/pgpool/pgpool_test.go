@@ -11,9 +11,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/sqltx/conncheck"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }

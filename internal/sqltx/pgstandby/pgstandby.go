@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/internal/util/await"
 )
 
 // Configured is the SQL condition that commits wait for a standby. A failover manager changes the setting at

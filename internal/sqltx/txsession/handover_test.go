@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/advice"
-	"github.com/capbus/gocap/internal/callsite"
+	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/callsite"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )

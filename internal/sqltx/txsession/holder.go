@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/callsite"
+	"github.com/capbus/gocap/internal/diag/callsite"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )

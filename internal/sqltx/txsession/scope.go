@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/callsite"
+	"github.com/capbus/gocap/internal/diag/callsite"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 	"github.com/capbus/gocap/storage"

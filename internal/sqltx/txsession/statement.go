@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/diag/safeerr"
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
+	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
+	"github.com/capbus/gocap/internal/testkit/leaktest"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"

@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 type pool struct{ _ [64]byte }

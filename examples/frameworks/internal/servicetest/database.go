@@ -14,8 +14,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/examples/frameworks/internal/demo"
-	"github.com/capbus/gocap/internal/examplelog"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testkit/examplelog"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )

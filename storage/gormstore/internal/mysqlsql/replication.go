@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/risk"
+	"github.com/capbus/gocap/internal/diag/risk"
 )
 
 // replicationVariables are names for SHOW VARIABLES. With a pattern instead, MySQL would read all its variables.

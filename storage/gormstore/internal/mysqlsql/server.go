@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/capbus/gocap/internal/risk"
+	"github.com/capbus/gocap/internal/diag/risk"
 	"github.com/capbus/gocap/internal/sqltx/distsql"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/capbus/gocap/internal/risk"
+	"github.com/capbus/gocap/internal/diag/risk"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

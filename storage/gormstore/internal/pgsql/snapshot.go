@@ -5,7 +5,7 @@ import (
 	"math/bits"
 	"time"
 
-	"github.com/capbus/gocap/internal/risk"
+	"github.com/capbus/gocap/internal/diag/risk"
 )
 
 // A snapshot is reported once it has both ages, if the tables of messages have many dead rows.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

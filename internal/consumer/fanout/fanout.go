@@ -1,0 +1,101 @@
+// Package fanout makes a received message available to every instance of a service, for replies and
+// broadcasts. The instance that receives it announces its inbox row in storage.Metadata, and the
+// others poll for that. The row stays the only copy, so encryption and erasure apply to it as to any other.
+package fanout
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// Retention is the least time for which an announced row is kept whole.
+	Retention = 10 * time.Minute
+
+	statementTimeout = 10 * time.Second
+)
+
+// Tables is the storage of a bus.
+type Tables struct {
+	metadata storage.Metadata
+	finder   storage.EntryFinder // may be nil
+	rows     storage.Operator
+	log      *ratelog.Logger
+}
+
+// Open returns false if the storage lacks storage.Metadata or storage.Operator.
+func Open(store storage.Storage, log *ratelog.Logger) (t Tables, ok bool) {
+	t.metadata, _ = storage.As[storage.Metadata](store)
+	t.finder, _ = storage.As[storage.EntryFinder](store)
+	t.rows, _ = storage.As[storage.Operator](store)
+	t.log = log
+	return t, t.metadata != nil && t.rows != nil
+}
+
+func (t Tables) put(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	return t.metadata.PutEntry(ctx, e, ttl)
+}
+
+// check writes an entry that announces nothing, to learn whether this user may.
+func (t Tables) check(ctx context.Context) error {
+	return t.put(ctx, storage.Entry{Kind: replyKind, Name: "check"}, time.Second)
+}
+
+func (t Tables) entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	return t.metadata.Entries(ctx, q)
+}
+
+func (t Tables) find(ctx context.Context, kind string, names []string) (found []storage.Entry, err error) {
+	if t.finder != nil {
+		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+		defer cancel()
+		return t.finder.FindEntries(ctx, kind, names)
+	}
+	for _, name := range names {
+		entries, err := t.entries(ctx, storage.EntryQuery{Kind: kind, Before: name + " ", Limit: 1})
+		if err != nil {
+			return nil, err
+		}
+		if len(entries) == 1 && entries[0].Name == name {
+			found = append(found, entries[0])
+		}
+	}
+	return found, nil
+}
+
+// eachRow calls f for the rows that are neither deleted nor erased, with their content.
+func (t Tables) eachRow(ctx context.Context, box storage.Box, ids []storage.ID, f func(*storage.Record)) error {
+	for part := range slices.Chunk(ids, storage.MaxPage) {
+		for page, more := (storage.Page{Limit: storage.MaxPage, Oldest: true, Content: true}), true; more; more = page.After != 0 {
+			bounded, cancel := context.WithTimeout(ctx, statementTimeout)
+			listing, err := t.rows.List(bounded, storage.Filter{Box: box, IDs: part}, page)
+			cancel()
+			if err != nil {
+				return err
+			}
+			for _, row := range listing.Rows {
+				if !row.Erased {
+					f(row.Record)
+				}
+			}
+			page.After = listing.Next
+		}
+	}
+	return nil
+}
+
+// rowIDs decodes the value of an entry.
+func rowIDs(value []byte) (ids []storage.ID) {
+	for ; len(value) >= len(storage.ID{}); value = value[len(storage.ID{}):] {
+		ids = append(ids, storage.ID(value))
+	}
+	return ids
+}

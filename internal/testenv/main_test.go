@@ -1,9 +1,0 @@
-package testenv
-
-import (
-	"testing"
-
-	"github.com/capbus/gocap/internal/leaktest"
-)
-
-func TestMain(m *testing.M) { leaktest.Main(m) }
