@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/bridge/handlercall"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
 )
 

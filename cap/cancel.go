@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/bridge/handlercall"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )

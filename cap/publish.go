@@ -14,7 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/bridge/standby"
 	"github.com/capbus/gocap/internal/diag/clip"
 	"github.com/capbus/gocap/internal/message/tenant"
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/diag/callsite"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/pgstandby"
 )
 
 // dialect is the SQL of one database. Keys are kept as their SHA-256, in a binary

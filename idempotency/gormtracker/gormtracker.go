@@ -17,8 +17,8 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/gormdsn"
+	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
 // Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/bridge/handlercall"
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/internal/util/await"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/database/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
 // unconfirmed reports whether a result of take or seen means a key that a failover could still remove.

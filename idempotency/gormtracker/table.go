@@ -10,8 +10,8 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
 // Tracker is created by New. It is safe for concurrent use and starts no goroutine.

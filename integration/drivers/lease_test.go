@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/pgidle"
+	"github.com/capbus/gocap/internal/sqltx/database/pgidle"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/address"
-	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
-	"github.com/capbus/gocap/internal/sqltx/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/driver/pgpool"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"

@@ -20,7 +20,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/address"
-	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"

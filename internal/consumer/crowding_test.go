@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/diag/advice"
 	"github.com/capbus/gocap/internal/diag/ratelog"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/diag/clip"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/metadata/overdue"
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

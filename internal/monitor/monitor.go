@@ -15,7 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/engine/unroutable"
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
 	"github.com/capbus/gocap/processor"
 )
 

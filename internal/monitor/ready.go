@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
 	"github.com/capbus/gocap/storage"
 )
 

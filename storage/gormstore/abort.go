@@ -5,7 +5,7 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
 // TxAborter returns a function that rolls back a *gorm.DB in a transaction, or nil for any other value.

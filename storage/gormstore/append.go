@@ -11,7 +11,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/bridge/standby"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

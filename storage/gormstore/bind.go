@@ -10,8 +10,8 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxpool"
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/internal/gormctx"

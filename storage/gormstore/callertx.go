@@ -4,7 +4,7 @@ import (
 	"context"
 	"database/sql"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -1,6 +1,6 @@
 package gormstore
 
-import "github.com/capbus/gocap/internal/sqltx/ctxpool"
+import "github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 
 // risks returns the unsafe settings of the pool, without opening it.
 func (p *followingPool) risks() []string {

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/bridge/startctx"
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
-	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/keptconn"
 )
 
 // engineKeeper keeps connections for the engines' statements.

@@ -9,8 +9,8 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

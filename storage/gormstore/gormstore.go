@@ -18,11 +18,11 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/conncheck"
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/gormdsn"
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
+	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/gormstore/internal/mysqlsql"

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

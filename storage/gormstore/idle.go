@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

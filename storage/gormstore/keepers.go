@@ -4,7 +4,7 @@ import (
 	"database/sql"
 	"sync/atomic"
 
-	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/pool/keptconn"
 	"github.com/capbus/gocap/storage/internal/perpool"
 )
 

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"reflect"
 
-	"github.com/capbus/gocap/internal/sqltx/sqlkind"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/pool/keptconn"
 )
 
 const (

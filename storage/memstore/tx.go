@@ -8,7 +8,7 @@ import (
 	"reflect"
 	"sync"
 
-	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/storage"
 )
 

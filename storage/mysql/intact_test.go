@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/capbus/gocap/internal/sqltx/mysqltx"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/sqltest"

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
 // sliceOverhead is the memory of a row or a value beside its content.

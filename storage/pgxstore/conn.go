@@ -10,8 +10,8 @@ import (
 	sqldriver "database/sql/driver"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
-	"github.com/capbus/gocap/internal/sqltx/txsession"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/pgxtx"
 )

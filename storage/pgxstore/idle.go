@@ -3,7 +3,7 @@ package pgxstore
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/sqltx/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
 )
 
 var _ conncheck.Idler = (*driver)(nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/capbus/gocap/internal/bridge/startctx"
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 

@@ -21,8 +21,8 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
 	"github.com/capbus/gocap/storage/pgxtx"

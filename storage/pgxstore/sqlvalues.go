@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxpool"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 )
 
 // ReadAll implements ctxpool.Reader, for the store's ContextSQLDB. Values have the types that pgx's driver for

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/capbus/gocap/internal/sqltx/commitguard"
-	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/txend"
 )

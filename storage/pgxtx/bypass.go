@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
 // acquired is notified that a pool has handed out conn. If the application has taken it in a handler or in a

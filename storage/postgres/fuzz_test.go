@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/sqltx/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/driver/pgpool"
 	"github.com/capbus/gocap/storage/postgres"
 )
 

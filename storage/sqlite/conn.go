@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 

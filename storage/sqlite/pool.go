@@ -12,7 +12,7 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxpool"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 

@@ -5,7 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 
-	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 )
 
 // BeginTx implements driver.ConnBeginTx. BEGIN, COMMIT and ROLLBACK are kept

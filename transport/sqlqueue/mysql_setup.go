@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/distsql"
+	"github.com/capbus/gocap/internal/sqltx/database/distsql"
 )
 
 const (

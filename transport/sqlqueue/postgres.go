@@ -11,8 +11,8 @@ import (
 
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 
-	"github.com/capbus/gocap/internal/sqltx/pgidle"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/database/pgidle"
+	"github.com/capbus/gocap/internal/sqltx/database/pgstandby"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/capbus/gocap/internal/sqltx/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
 	"github.com/capbus/gocap/transport"
 )
 

@@ -32,7 +32,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/capbus/gocap/internal/sqltx/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
 	"github.com/capbus/gocap/transport"
 )
 

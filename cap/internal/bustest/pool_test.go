@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/sqltx/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 	"github.com/capbus/gocap/storage/memstore"
 )
 

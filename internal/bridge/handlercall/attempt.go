@@ -3,7 +3,7 @@ package handlercall
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
 // Attempt is the attempt in which a handler runs. Unlike a Scope, a batch handler has one too.

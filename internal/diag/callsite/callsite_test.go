@@ -63,7 +63,7 @@ func TestFramesOfTheApplication(t *testing.T) {
 		{"shop/query.orderDo.Create", "shop/query/orders.gen.go", false},
 		{"shop/query.(*Query).Transaction", "shop/query/gen.go", false},
 		{"xorm.io/xorm.(*Session).Insert", "xorm.io/xorm/session_insert.go", false},
-		{"github.com/capbus/gocap/internal/sqltx/txsession.Scope.Run", "scope.go", false},
+		{"github.com/capbus/gocap/internal/sqltx/tx/txsession.Scope.Run", "scope.go", false},
 		{"github.com/capbus/gocap/storage/gormstore.Handle[...].func1", "handle.go", false},
 	} {
 		frame := runtime.Frame{Function: c.function, File: c.file}

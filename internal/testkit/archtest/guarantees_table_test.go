@@ -167,8 +167,8 @@ func moreGuarantees() []guarantee {
 		bus:   []string{"internal/consumer.TestHangingTransactionTimesOut", "cap/internal/enginetest.TestStartWithoutReplyTimesOut"},
 		storage: proofs{
 			"sqlite":   exempt("there is no connection that could die"),
-			"postgres": shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/pgpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/pgpool.TestTimedUnansweredConnection", "storage/postgres.TestSessionWithoutAClientEnds"),
-			"mysql":    shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/mysqlpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/mysqlpool.TestTimedUnansweredConnection", "internal/sqltx/mysqlpool.TestEndsWithoutAnswer", "storage/mysql.TestSessionWithoutAClientEnds"),
+			"postgres": shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/driver/pgpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/driver/pgpool.TestTimedUnansweredConnection", "storage/postgres.TestSessionWithoutAClientEnds"),
+			"mysql":    shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/driver/mysqlpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/driver/mysqlpool.TestTimedUnansweredConnection", "internal/sqltx/driver/mysqlpool.TestEndsWithoutAnswer", "storage/mysql.TestSessionWithoutAClientEnds"),
 			"memstore": exempt("there is no connection that could die"),
 			"pgxstore": shown("storage/pgxstore.TestHeartbeatReplacesASilentConnection", "storage/pgxstore.TestCommitWithoutAReplyEndsWithItsContext"),
 			"mongodb":  shown("integration/mongodb.TestSilentlyDroppedConnectionsAreReplaced"),

@@ -71,15 +71,15 @@ func table() []row {
 		{pkg: "internal/message/msgtype", ours: []string{"transport"}},
 		{pkg: "internal/message/contract", ours: []string{"transport", "internal/*", "internal/message/jsonbody", "internal/message/msgtype", "internal/message/payload"}, testOurs: []string{"codec/*"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
-		{pkg: "internal/sqltx/txlimit", ours: []string{"storage", "internal/*"}},
-		{pkg: "internal/sqltx/keptconn", ours: []string{"internal/sqltx/txlimit"}},
-		{pkg: "internal/sqltx/txsession", ours: []string{"storage", "internal/*"}},
-		{pkg: "internal/sqltx/ctxpool", ours: []string{"internal/sqltx/txsession", "internal/*"}},
-		{pkg: "internal/sqltx/nativetx", ours: []string{"internal/sqltx/txlimit", "internal/sqltx/txsession"}, mods: []string{modGorm}},
+		{pkg: "internal/sqltx/pool/txlimit", ours: []string{"storage", "internal/*"}},
+		{pkg: "internal/sqltx/pool/keptconn", ours: []string{"internal/sqltx/pool/txlimit"}},
+		{pkg: "internal/sqltx/tx/txsession", ours: []string{"storage", "internal/*"}},
+		{pkg: "internal/sqltx/tx/ctxpool", ours: []string{"internal/sqltx/tx/txsession", "internal/*"}},
+		{pkg: "internal/sqltx/tx/nativetx", ours: []string{"internal/sqltx/pool/txlimit", "internal/sqltx/tx/txsession"}, mods: []string{modGorm}},
 		{pkg: "internal/remoting", mods: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
-		{pkg: "internal/sqltx/pgahead", ours: []string{"internal/sqltx/pgpool", "internal/*"}, mods: []string{"*"}},
-		{pkg: "internal/sqltx/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
-		{pkg: "internal/sqltx/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/sqltx/driver/pgahead", ours: []string{"internal/sqltx/driver/pgpool", "internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/sqltx/driver/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/sqltx/driver/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/testkit/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/engine", ours: []string{"storage", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore", faultstore}},
 		{pkg: "internal/schedule", ours: []string{"storage", "internal/*", "internal/engine"}},
@@ -97,8 +97,8 @@ func table() []row {
 		// adapters, which import no module of others.
 		{pkg: "internal/consumer/admission", ours: []string{"storage"}},
 		engine("internal/consumer/identity"),
-		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit", "internal/sqltx/txsession"),
-		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit", "internal/metadata").withTests("subscribe", "processor"), // it counts its work in the stored format, and its external tests wire it as a bus does
+		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/pool/txlimit", "internal/sqltx/tx/txsession"),
+		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/pool/txlimit", "internal/metadata").withTests("subscribe", "processor"), // it counts its work in the stored format, and its external tests wire it as a bus does
 		engine("internal/consumer/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
 		engine("subscribe", "internal/consumer/fanout", "internal/consumer", "internal/consumer/attempt"),
 		engine("processor", "internal/engine/unroutable"),
@@ -123,7 +123,7 @@ func table() []row {
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/schedule/calendar", "internal/bridge/sagabatch", "internal/monitor", "internal/consumer/fanout", "internal/consumer/identity", "internal/sqltx/txsession", "internal/sqltx/txlimit"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/schedule/calendar", "internal/bridge/sagabatch", "internal/monitor", "internal/consumer/fanout", "internal/consumer/identity", "internal/sqltx/tx/txsession", "internal/sqltx/pool/txlimit"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore, "cap/internal/testrig"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
@@ -195,7 +195,7 @@ func table() []row {
 		adapter("storage/memstore", "storage/storagetest"),
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
-		{pkg: "storage/internal/gormctx", ours: []string{"internal/*", "internal/sqltx/txsession"}, mods: []string{modGorm}},
+		{pkg: "storage/internal/gormctx", ours: []string{"internal/*", "internal/sqltx/tx/txsession"}, mods: []string{modGorm}},
 		{pkg: "storage/internal/gormlog", ours: []string{"storage/internal/gormctx"}, mods: []string{modGorm}},
 
 		// Programs. Nothing imports them.
@@ -224,10 +224,10 @@ func adapter(pkg, suite string, mods ...string) row {
 	contract, _, _ := strings.Cut(pkg, "/")
 	r := row{pkg: pkg, ours: []string{contract, pkg, "internal/*"}, mods: mods, testOurs: []string{suite}}
 	if slices.Contains(mods, "*") {
-		r.ours = append(r.ours, "internal/sqltx/pgpool", "internal/sqltx/pgahead", "internal/sqltx/mysqlpool", "internal/sqltx/nativetx")
+		r.ours = append(r.ours, "internal/sqltx/driver/pgpool", "internal/sqltx/driver/pgahead", "internal/sqltx/driver/mysqlpool", "internal/sqltx/tx/nativetx")
 	}
 	if pkg == "storage/gormstore/*" {
-		r.ours = append(r.ours, "internal/sqltx/nativetx")
+		r.ours = append(r.ours, "internal/sqltx/tx/nativetx")
 	}
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
@@ -236,11 +236,11 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "internal/remoting")
 	}
 	if contract != "transport" {
-		r.ours = append(r.ours, "internal/sqltx/txsession")
+		r.ours = append(r.ours, "internal/sqltx/tx/txsession")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "internal/bridge/sagabatch", "internal/sqltx/txlimit", "internal/sqltx/keptconn", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
-		r.ours = append(r.ours, "internal/sqltx/ctxpool", "storage/internal/gormctx", "storage/internal/perpool")
+		r.ours = append(r.ours, "internal/bridge/sagabatch", "internal/sqltx/pool/txlimit", "internal/sqltx/pool/keptconn", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
+		r.ours = append(r.ours, "internal/sqltx/tx/ctxpool", "storage/internal/gormctx", "storage/internal/perpool")
 	}
 	return r
 }

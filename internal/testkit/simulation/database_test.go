@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 )

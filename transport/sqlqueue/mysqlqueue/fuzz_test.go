@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
-	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/internal/sqltx/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/driver/pgpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
 )

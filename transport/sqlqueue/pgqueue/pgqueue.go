@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
-	"github.com/capbus/gocap/internal/sqltx/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/driver/pgpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"database/sql"
 
-	"github.com/capbus/gocap/internal/sqltx/mysqltx"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

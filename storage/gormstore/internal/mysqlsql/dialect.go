@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
-	"github.com/capbus/gocap/internal/sqltx/mysqltx"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/capbus/gocap/internal/message/ids"
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
-	"github.com/capbus/gocap/internal/sqltx/mysqltx"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/storage"
 )
 

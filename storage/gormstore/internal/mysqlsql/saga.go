@@ -3,7 +3,7 @@ package mysqlsql
 import (
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

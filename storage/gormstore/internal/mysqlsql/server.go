@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/diag/risk"
-	"github.com/capbus/gocap/internal/sqltx/distsql"
+	"github.com/capbus/gocap/internal/sqltx/database/distsql"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/capbus/gocap/internal/sqltx/distsql"
+	"github.com/capbus/gocap/internal/sqltx/database/distsql"
 )
 
 func TestVitessIsRefused(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

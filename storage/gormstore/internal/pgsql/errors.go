@@ -3,7 +3,7 @@ package pgsql
 import (
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 )
 
 // pgDenied is the SQLSTATE for a missing privilege.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

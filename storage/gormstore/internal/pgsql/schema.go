@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/diag/risk"
-	"github.com/capbus/gocap/internal/sqltx/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/database/pgstandby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

@@ -3,7 +3,7 @@ package sqlitesql
 import (
 	"strings"
 
-	"github.com/capbus/gocap/internal/sqltx/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 )
 
 // Result codes of SQLite, https://www.sqlite.org/rescode.html; the low byte is

@@ -1,0 +1,221 @@
+package ctxpool
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
+)
+
+var (
+	errConnMoves = errors.New("gocap: a sql.Conn keeps one connection, so it cannot enter or leave a context's transaction; " +
+		"give all its statements the same transaction, or cap.ContextWithTx(ctx, cap.NoTx)")
+	errNoConn = errors.New("gocap: a wrapper hides the connections of the store's pool; take the sql.Conn from the pool itself")
+)
+
+// conn is a connection of the outer pool. A driver cannot tell DB.Conn from a single statement, so it keeps
+// the real connection or transaction of its first statement until it returns to that pool.
+type conn struct {
+	backend *Backend
+
+	tx       *transaction     // from BeginTx
+	joined   *txsession.Scope // the transaction of a context
+	reserved Conn
+	unpinned bool // a statement has run on a pool that cannot reserve a connection
+}
+
+// target returns the shared transaction for a statement, or nil if the statement runs directly.
+func (c *conn) target(ctx context.Context, query string) (*txsession.Scope, error) {
+	if t := c.tx; t != nil {
+		if t.withoutContext {
+			ctxtx.WarnOfSeparateTx(ctx, t.scope.Rules.Syntax(), query)
+		}
+		if t.real != nil && !t.session.Joined() && ctxtx.From(ctx).Tx == nil {
+			return nil, nil
+		}
+		return &t.scope, nil
+	}
+	if state := ctxtx.From(ctx); state.Tx == nil {
+		if state.Declined && c.joined != nil {
+			return nil, errConnMoves
+		}
+		return c.joined, nil
+	}
+	scope, _, err := txsession.FromContext(ctx, c.backend.Bind)
+	switch {
+	case err != nil:
+		return nil, err
+	case c.reserved != nil, c.joined != nil && c.joined.Key != scope.Key:
+		return nil, errConnMoves
+	}
+	c.joined = &scope
+	c.backend.warnOfRisks(ctx)
+	return c.joined, nil
+}
+
+// direct calls f with the place for a statement that is in no shared transaction.
+func (c *conn) direct(ctx context.Context, query string, f func(Runner) error) error {
+	if c.tx != nil {
+		return f(c.tx.real)
+	}
+	if c.reserved != nil {
+		return f(c.reserved)
+	}
+	switch pool := c.backend.Pool.(type) {
+	case *sql.DB:
+		return c.onNewConn(ctx, pool, f)
+	case Reserver:
+		reserved, err := pool.Reserve(ctx, query)
+		if err != nil {
+			return err
+		}
+		if reserved != nil {
+			c.reserved = reserved
+			return f(reserved)
+		}
+	default:
+		if c.unpinned || sqlkind.Postgres.LocksSession(query) {
+			return errNoConn
+		}
+		c.unpinned = true
+	}
+	return f(c.backend.Pool)
+}
+
+// onNewConn gets past broken idle connections, as the pool's own methods do. A driver returns ErrBadConn
+// only if it has not sent the statement.
+func (c *conn) onNewConn(ctx context.Context, pool *sql.DB, f func(Runner) error) error {
+	for try, limit := 0, 0; ; try++ {
+		reserved, err := pool.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		c.reserved = reserved
+		if err = f(reserved); !errors.Is(err, driver.ErrBadConn) {
+			return err
+		}
+		if try == 0 {
+			limit = pool.Stats().Idle + 2
+		}
+		if try == limit {
+			return err
+		}
+		c.reset()
+	}
+}
+
+// ExecContext implements driver.ExecerContext.
+func (c *conn) ExecContext(ctx context.Context, query string, named []driver.NamedValue) (driver.Result, error) {
+	if len(named) == 1 {
+		if request, ok := named[0].Value.(*scopeRequest); ok {
+			request.scope = c.tx.scope
+			request.withoutContext = c.tx.withoutContext
+			return driver.ResultNoRows, nil
+		}
+	}
+	return c.exec(ctx, query, named, func(ctx context.Context, on execer, args []any) (sql.Result, error) {
+		return on.ExecContext(ctx, query, args...)
+	})
+}
+
+type execer interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+func (c *conn) exec(
+	ctx context.Context, query string, named []driver.NamedValue, f func(context.Context, execer, []any) (sql.Result, error),
+) (driver.Result, error) {
+	var result sql.Result
+	scope, err := c.target(ctx, query)
+	if scope != nil {
+		on := scope.Conn
+		result, err = txsession.Statement(ctx, *scope, query, arguments(named), func(ctx context.Context, args []any) (sql.Result, error) {
+			return f(ctx, on, args)
+		})
+	} else if err == nil {
+		err = c.direct(ctx, query, func(on Runner) (err error) {
+			result, err = f(ctx, on, arguments(named))
+			if err == nil && c.reserved != nil {
+				result = copyResult(result)
+			}
+			return err
+		})
+	}
+	if result == nil { // it was a statement on a savepoint
+		result = driver.RowsAffected(0)
+	}
+	return result, final(err)
+}
+
+// QueryContext implements driver.QueryerContext.
+func (c *conn) QueryContext(ctx context.Context, query string, named []driver.NamedValue) (driver.Rows, error) {
+	scope, err := c.target(ctx, query)
+	if err != nil {
+		return nil, final(err)
+	}
+	if scope != nil {
+		on := scope.Conn
+		sets, err := txsession.Statement(ctx, *scope, query, arguments(named), func(ctx context.Context, args []any) ([]ResultSet, error) {
+			return readAll(ctx, on, query, args)
+		})
+		if sets == nil { // it was a statement on a savepoint
+			sets = make([]ResultSet, 1)
+		}
+		rows := &bufferedRows{sets: sets}
+		rows.describer = rows.describe
+		return rows, final(err)
+	}
+	rows := &streamedRows{}
+	rows.describer = rows.describe
+	err = c.direct(ctx, query, func(on Runner) (err error) {
+		rows.real, err = on.QueryContext(ctx, query, arguments(named)...) //nolint:rowserrcheck // Next does
+		return err
+	})
+	return rows, final(err)
+}
+
+// Ping implements driver.Pinger.
+func (c *conn) Ping(ctx context.Context) error {
+	if c.joined == nil { // it is no reason to begin a handler's transaction
+		ctx = ctxtx.Without(ctx)
+	}
+	rows, err := c.QueryContext(ctx, "SELECT 1", nil)
+	if err != nil {
+		return err
+	}
+	return rows.Close()
+}
+
+// CheckNamedValue leaves the conversion of arguments to the real driver.
+func (*conn) CheckNamedValue(*driver.NamedValue) error { return nil }
+
+// ResetSession implements driver.SessionResetter, without which a cancelled transaction closes a sql.Conn.
+func (*conn) ResetSession(context.Context) error { return nil }
+
+// IsValid implements driver.Validator. It makes the outer pool close every connection that returns, because
+// Result.RowsAffected and Stmt.Close lock their connection even after that. A transaction that calls them would
+// otherwise deadlock with the connection's next statement, if that statement waits for the transaction's locks.
+func (*conn) IsValid() bool { return false }
+
+// Close implements driver.Conn.
+func (c *conn) Close() error {
+	c.reset()
+	return nil
+}
+
+func (c *conn) reset() {
+	if c.reserved != nil {
+		_ = c.reserved.Close() // it fails only if the connection is closed already
+	}
+	*c = conn{backend: c.backend}
+}
+
+// Begin implements driver.Conn; database/sql calls BeginTx instead.
+func (*conn) Begin() (driver.Tx, error) { return nil, errors.ErrUnsupported }
+
+// Prepare implements driver.Conn; database/sql calls PrepareContext instead.
+func (*conn) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }

@@ -1,0 +1,213 @@
+package ctxpool
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
+)
+
+// valueOverhead estimates the memory of a value beside its text or bytes.
+const valueOverhead = 32
+
+// ColumnType describes a column, as *sql.ColumnType does.
+type ColumnType interface {
+	DatabaseTypeName() string
+	ScanType() reflect.Type
+	Length() (int64, bool)
+	Nullable() (nullable, ok bool)
+	DecimalSize() (precision, scale int64, ok bool)
+}
+
+// ResultSet is a result in memory.
+type ResultSet struct {
+	Names []string
+	Types []ColumnType
+	Rows  [][]driver.Value
+}
+
+// Reader is a transaction that is not of database/sql, and converts its results itself.
+type Reader interface {
+	ReadAll(ctx context.Context, query string, args []any) (ResultSet, error)
+}
+
+// readAll runs a query to its end, so that the transaction is free for the next statement.
+func readAll(ctx context.Context, tx execer, query string, args []any) ([]ResultSet, error) {
+	if reader, ok := tx.(Reader); ok {
+		set, err := reader.ReadAll(ctx, query, args)
+		return []ResultSet{set}, err
+	}
+	querier, ok := tx.(txsession.Querier)
+	if !ok {
+		return nil, fmt.Errorf("gocap: the context's transaction is a %T, which has no QueryContext", tx)
+	}
+	rows, err := querier.QueryContext(ctx, query, args...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	var sets []ResultSet
+	size := 0
+	for more := true; more; more = rows.NextResultSet() {
+		set := ResultSet{Types: columnTypes(rows)}
+		if set.Names, err = rows.Columns(); err != nil {
+			return nil, err
+		}
+		var values scanner
+		for rows.Next() {
+			row := make([]driver.Value, len(set.Names))
+			if err := values.scan(rows, row); err != nil {
+				return nil, err
+			}
+			size += sizeOf(row)
+			if size > txsession.MaxResult {
+				return nil, errors.Join(txsession.ErrTooLarge, rows.Close())
+			}
+			set.Rows = append(set.Rows, row)
+		}
+		sets = append(sets, set)
+	}
+	return sets, rows.Err()
+}
+
+func sizeOf(row []driver.Value) int {
+	size := (len(row) + 1) * valueOverhead
+	for _, value := range row {
+		switch v := value.(type) {
+		case string:
+			size += len(v)
+		case []byte:
+			size += len(v)
+		}
+	}
+	return size
+}
+
+// columnTypes returns nil if the rows are closed.
+func columnTypes(rows *sql.Rows) (types []ColumnType) {
+	columns, _ := rows.ColumnTypes()
+	for _, column := range columns {
+		types = append(types, column)
+	}
+	return types
+}
+
+// scanner copies the values of the real driver without converting them.
+type scanner struct{ pointers []any }
+
+func (s *scanner) scan(rows *sql.Rows, row []driver.Value) error {
+	s.pointers = s.pointers[:0]
+	for i := range row {
+		s.pointers = append(s.pointers, (*any)(&row[i]))
+	}
+	return rows.Scan(s.pointers...)
+}
+
+// describer implements the optional interfaces of driver.Rows that describe a column.
+type describer func(column int) ColumnType
+
+func (d describer) ColumnTypeDatabaseTypeName(i int) string { return d(i).DatabaseTypeName() }
+func (d describer) ColumnTypeScanType(i int) reflect.Type   { return d(i).ScanType() }
+func (d describer) ColumnTypeLength(i int) (int64, bool)    { return d(i).Length() }
+func (d describer) ColumnTypeNullable(i int) (bool, bool)   { return d(i).Nullable() }
+
+func (d describer) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
+	return d(i).DecimalSize()
+}
+
+// bufferedRows are those of a shared transaction.
+type bufferedRows struct {
+	describer
+
+	sets []ResultSet // the current one and those after it
+}
+
+func (r *bufferedRows) describe(column int) ColumnType { return r.sets[0].Types[column] }
+func (r *bufferedRows) Columns() []string              { return r.sets[0].Names }
+func (r *bufferedRows) HasNextResultSet() bool         { return len(r.sets) > 1 }
+func (*bufferedRows) Close() error                     { return nil }
+
+func (r *bufferedRows) Next(dest []driver.Value) error {
+	set := &r.sets[0]
+	if len(set.Rows) == 0 {
+		return io.EOF
+	}
+	copy(dest, set.Rows[0])
+	set.Rows = set.Rows[1:]
+	return nil
+}
+
+func (r *bufferedRows) NextResultSet() error {
+	if !r.HasNextResultSet() {
+		return io.EOF
+	}
+	r.sets = r.sets[1:]
+	return nil
+}
+
+// streamedRows pass on the rows of the real pool as they arrive.
+type streamedRows struct {
+	describer
+	scanner
+
+	real     *sql.Rows
+	names    []string     // nil until they are asked for, which database/sql does before the first row
+	types    []ColumnType // nil until they are asked for
+	advanced bool         // real is at the next result set already
+}
+
+func (r *streamedRows) describe(column int) ColumnType {
+	if r.types == nil {
+		r.types = columnTypes(r.real)
+	}
+	if column >= len(r.types) { // the context has ended, which Next reports
+		return &sql.ColumnType{}
+	}
+	return r.types[column]
+}
+
+func (r *streamedRows) Columns() []string {
+	if r.names == nil {
+		r.names, _ = r.real.Columns() // Next reports its error
+	}
+	return r.names
+}
+
+func (r *streamedRows) Close() error           { return final(r.real.Close()) }
+func (r *streamedRows) HasNextResultSet() bool { return r.advanced }
+
+func (r *streamedRows) Next(dest []driver.Value) error {
+	if r.advanced {
+		return io.EOF
+	}
+	if r.real.Next() {
+		return final(r.scan(r.real, dest))
+	}
+	if r.types == nil { // real is about to describe the next result set
+		r.types = columnTypes(r.real)
+	}
+	r.advanced = r.real.NextResultSet()
+	return r.end()
+}
+
+func (r *streamedRows) NextResultSet() error {
+	if !r.advanced && !r.real.NextResultSet() {
+		return r.end()
+	}
+	r.advanced = false
+	r.names = nil
+	r.types = nil
+	return nil
+}
+
+func (r *streamedRows) end() error {
+	if err := r.real.Err(); err != nil {
+		return final(err)
+	}
+	return io.EOF
+}

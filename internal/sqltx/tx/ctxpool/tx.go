@@ -1,0 +1,84 @@
+package ctxpool
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
+)
+
+// transaction is a savepoint in the context's transaction, or else a real transaction.
+type transaction struct {
+	conn  *conn
+	ctx   context.Context //nolint:containedctx // it bounds the transaction, as in database/sql
+	scope txsession.Scope
+
+	// These are nil in a savepoint.
+	real    Tx
+	session *txsession.Session
+
+	withoutContext bool // it is real, and its context had neither a transaction nor cap.NoTx
+}
+
+// BeginTx implements driver.ConnBeginTx.
+func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if c.tx != nil {
+		return nil, errors.New("gocap: the sql.Conn is in a transaction already")
+	}
+	t := &transaction{conn: c, ctx: ctx}
+	level := sql.IsolationLevel(opts.Isolation)
+	outer, err := c.target(ctx, "")
+	if outer != nil {
+		t.scope, err = outer.Begin(ctx, level, ctx.Done())
+	} else if err == nil {
+		err = t.beginReal(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
+	}
+	if err != nil {
+		return nil, final(err)
+	}
+	c.tx = t
+	return t, nil
+}
+
+func (t *transaction) beginReal(ctx context.Context, opts *sql.TxOptions) (err error) {
+	c := t.conn
+	if _, plain := c.backend.Pool.(*sql.DB); plain || c.reserved != nil {
+		err = c.direct(ctx, "", func(Runner) (err error) {
+			t.real, err = c.reserved.BeginTx(ctx, opts)
+			return err
+		})
+	} else {
+		t.real, err = c.backend.Begin(ctx, opts)
+	}
+	if err != nil {
+		return err
+	}
+	if t.scope, err = c.backend.Bind(t.real); err != nil {
+		_ = t.real.Rollback() // the first error is more informative
+		return errors.Join(ctx.Err(), err)
+	}
+	t.session = txsession.Own(ctx, t.scope.Key, opts.Isolation)
+	t.withoutContext = !ctxtx.From(ctx).Declined
+	return nil
+}
+
+// Commit implements driver.Tx.
+func (t *transaction) Commit() error {
+	t.conn.tx = nil
+	if t.real == nil {
+		return final(t.scope.Commit(t.ctx))
+	}
+	return final(t.session.Commit(t.ctx, t.real.Commit, t.real.Rollback))
+}
+
+// Rollback implements driver.Tx.
+func (t *transaction) Rollback() error {
+	t.conn.tx = nil
+	if t.real == nil {
+		return final(t.scope.Rollback(t.ctx))
+	}
+	return final(t.session.Rollback(t.ctx, t.real.Rollback))
+}

@@ -1,0 +1,34 @@
+package txsession
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
+	"github.com/capbus/gocap/storage"
+)
+
+// errCannotCommit is wrapped by the errors of a transaction that is certain to be rolled back.
+var errCannotCommit = errors.New("the transaction cannot commit")
+
+// NotCommitted marks an error of a commit after which the transaction is certain to be rolled back.
+func NotCommitted(err error) error { return fmt.Errorf("%w%.0w", err, errCannotCommit) }
+
+// CommitTx commits a transaction of any storage, whose context is ctx. After an error, it reports whether the outcome is unknown.
+func CommitTx(ctx context.Context, tx storage.Tx) (unknown bool, err error) {
+	open := ctx.Err() == nil
+	err = tx.Commit()
+	return err != nil && open && !provesRollback(err), err
+}
+
+func provesRollback(err error) bool {
+	const constraintViolation = "23"
+	if strings.HasPrefix(dberror.Postgres(err), constraintViolation) {
+		return true
+	}
+	return errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
+		errors.Is(err, errCannotCommit) || errors.Is(err, commitguard.ErrRefused)
+}
