@@ -56,7 +56,7 @@ func TestBarePackagesReachNoOtherModule(t *testing.T) {
 // moduleRoot is the folder with our go.mod.
 func moduleRoot(t *testing.T) string {
 	t.Helper()
-	root, err := filepath.Abs(filepath.Join("..", ".."))
+	root, err := filepath.Abs(filepath.Join("..", "..", ".."))
 	if err != nil {
 		t.Fatal(err)
 	}

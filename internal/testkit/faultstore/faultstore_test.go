@@ -37,7 +37,7 @@ func TestEveryOptionalInterfaceIsForwarded(t *testing.T) {
 		}
 	}
 	slices.Sort(want)
-	if got := declaredInterfaces(t, "../../storage"); !slices.Equal(got, want) {
+	if got := declaredInterfaces(t, "../../../storage"); !slices.Equal(got, want) {
 		t.Errorf("package storage declares\n%v, but faultstore knows\n%v", got, want)
 	}
 }

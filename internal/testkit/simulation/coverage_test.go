@@ -44,7 +44,7 @@ func TestEverySubscriptionOptionIsDrawn(t *testing.T) {
 // declaredOptions returns the exported functions of package subscribe that return an Option.
 func declaredOptions(t *testing.T) (names []string) {
 	t.Helper()
-	paths, err := filepath.Glob("../../subscribe/*.go")
+	paths, err := filepath.Glob("../../../subscribe/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
