@@ -1,4 +1,3 @@
-// Package cli implements the gocap command on top of package operator.
 package cli
 
 import (

@@ -1,5 +1,3 @@
-// Package consumer is the inbox engine. It receives deliveries, stores and
-// acknowledges them, runs their handlers and records the outcomes.
 package consumer
 
 import (

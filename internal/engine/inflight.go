@@ -1,6 +1,3 @@
-// Package engine holds what the outbox and inbox engines share: lease renewal
-// (Renewer), the in-flight set (InFlight), recording outcomes (Executor), retry rules
-// (Policy) and stall detection (Progress, Watchdog). See docs/internals/architecture.md.
 package engine
 
 import (

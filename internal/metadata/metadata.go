@@ -1,5 +1,3 @@
-// Package metadata stores JSON values in storage.Metadata. Running buses and
-// operators exchange their state through it.
 package metadata
 
 import (

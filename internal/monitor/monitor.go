@@ -1,5 +1,3 @@
-// Package monitor observes a bus. It computes Health, and exchanges the instance's state with
-// operators and with other instances.
 package monitor
 
 import (

@@ -1,5 +1,3 @@
-// Package remoting is a client for the remoting protocol of Apache RocketMQ: its frames, connections,
-// requests and message formats. Package transport/rocketmq decides what to ask.
 package remoting
 
 import (

@@ -1,5 +1,3 @@
-// Package schedule publishes recurring messages, and holds their stored state, which operators
-// read and change. It also deletes the expired names of timers.
 package schedule
 
 import (

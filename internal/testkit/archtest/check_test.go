@@ -45,10 +45,15 @@ func (r row) refuses(tbl []row, mods []string, s source, imp string) string {
 	switch {
 	case isStandard(imp), isOurs && target == s.pkg:
 		return ""
+	case isOurs && strings.HasPrefix(target, testkit):
+		if s.isTest() || supportsTests(s.pkg) {
+			return ""
+		}
+		return fmt.Sprintf("%s may not import %s, which is only for tests", who, target)
 	case isOurs:
 		allowed := r.allowedOurs(s)
 		t, known := rowOf(tbl, target)
-		if known && (slices.Contains(allowed, t.pkg) || slices.Contains(allowed, "*")) {
+		if known && (slices.Contains(allowed, t.pkg) || slices.Contains(allowed, target) || slices.Contains(allowed, "*")) {
 			return ""
 		}
 		return fmt.Sprintf("%s may not import %s; of ours it may import: %s", who, display(target), list(allowed))
@@ -64,7 +69,7 @@ func (r row) refuses(tbl []row, mods []string, s source, imp string) string {
 
 func (r row) allowedOurs(s source) []string {
 	if s.isTest() {
-		return slices.Concat(r.ours, r.testOurs, []string{leaktest})
+		return slices.Concat(r.ours, r.testOurs)
 	}
 	return r.ours
 }

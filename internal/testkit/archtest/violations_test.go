@@ -69,8 +69,24 @@ func TestViolationsAreReported(t *testing.T) {
 			[]string{"cap may not import storage/sqlite"},
 		},
 		"mechanics to a contract": {
-			"internal/lifecycle", "lifecycle.go", module + "/storage",
-			[]string{"internal/lifecycle may not import storage"},
+			"internal/util/lifecycle", "lifecycle.go", module + "/storage",
+			[]string{"internal/util/lifecycle may not import storage"},
+		},
+		"group to a higher group": {
+			"internal/engine/unroutable", "unroutable.go", module + "/internal/consumer/limit",
+			[]string{"internal/engine/unroutable may not import internal/consumer/limit"},
+		},
+		"part of sqltx to a higher part": {
+			"internal/sqltx/pool/txlimit", "slots.go", module + "/internal/sqltx/tx/txsession",
+			[]string{"internal/sqltx/pool/txlimit may not import internal/sqltx/tx/txsession"},
+		},
+		"command line to the support for tests": {
+			"internal/cli", "cli.go", module + "/internal/testkit/testwait",
+			[]string{"internal/cli may not import internal/testkit/testwait"},
+		},
+		"package outside the groups": {
+			"internal/other", "other.go", "fmt",
+			[]string{"no row for package internal/other"},
 		},
 		"adapter to an adapter": {
 			"transport/memqueue", "memqueue.go", module + "/storage/memstore",
