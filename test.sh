@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests and sets up the servers that they need (see CONTRIBUTING.md).
+# Runs the tests and sets up the servers that they need (see docs/internals/testing.md).
 #
 #   ./test.sh                          the library, and the adapters for PostgreSQL and RabbitMQ
 #   ./test.sh -backends                the other databases and brokers, the simulation and the integration tests

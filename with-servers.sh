@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a command, such as a benchmark or a torture run, with the addresses of servers
 # in its environment. It finds or installs the servers as test.sh does, but starts them
-# with production durability, and stops them afterwards. See CONTRIBUTING.md.
+# with production durability, and stops them afterwards. See docs/internals/testing.md.
 #
 #   ./with-servers.sh go -C bench run . compare
 #   ./with-servers.sh integration/torture/run.sh

@@ -31,8 +31,8 @@ func TestEveryPartOfTheFullTierHasAJobAndADescription(t *testing.T) {
 	if jobs := names(".github/workflows/ci.yml", `^ +- full-([a-z]+)$`); !slices.Equal(jobs, parts) {
 		t.Errorf("the workflow has jobs for %q, want %q", jobs, parts)
 	}
-	if rows := names("CONTRIBUTING.md", "^[|] `([a-z]+)` [|].*[|] [0-9]+ [|]$"); !slices.Equal(rows, parts) {
-		t.Errorf("CONTRIBUTING.md describes %q, want %q", rows, parts)
+	if rows := names("docs/internals/testing.md", "^[|] `([a-z]+)` [|].*[|] [0-9]+ [|]$"); !slices.Equal(rows, parts) {
+		t.Errorf("docs/internals/testing.md describes %q, want %q", rows, parts)
 	}
 	for _, owner := range names(".ci/parts", `\) echo ([a-z]+) ;;$`) {
 		if !slices.Contains(parts, owner) {

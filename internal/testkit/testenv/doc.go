@@ -8,5 +8,5 @@
 // The package imports no driver, so that an adapter's tests do not pull in the
 // clients of all others. It probes servers by running internal/testkit/cmd/services.
 //
-// Slow, Full and Missing assign tests to tiers; see CONTRIBUTING.md.
+// Slow, Full and Missing assign tests to tiers; see docs/internals/testing.md.
 package testenv
