@@ -14,7 +14,7 @@ import (
 // Instance is a running bus. One that was killed stays listed for up to a minute.
 type Instance struct {
 	// Unreported marks an instance that holds a lease but does not describe itself,
-	// because it runs an older release or cannot access the metadata table. It ignores
+	// for example because it cannot access the metadata table. It ignores
 	// Operator.Pause. Only Version is set.
 	Unreported bool `json:"unreported,omitempty"`
 
