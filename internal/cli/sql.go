@@ -20,6 +20,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
@@ -161,8 +162,8 @@ func (s sqlStore) checkPrivileges(ctx context.Context) (findings []finding, err 
 // for a missing table and for one without a grant.
 func mayBeMissingTable(err error) bool {
 	const tableAccessDenied = 1142
-	refusal, ok := errors.AsType[*mysqldriver.MySQLError](err)
-	return ok && refusal.Number == tableAccessDenied
+	number, _, _ := dberror.MySQL(err)
+	return number == tableAccessDenied
 }
 
 // writeLockWait is a service's default wait, but at most half the remaining time:
@@ -180,8 +181,7 @@ func (s sqlStore) checkWriteLock(ctx context.Context, wait time.Duration) ([]fin
 	const sqliteBusy = 5
 	probe := fmt.Sprintf("PRAGMA busy_timeout = %d; BEGIN IMMEDIATE; ROLLBACK", wait.Milliseconds())
 	_, err := s.DB().ConnPool.ExecContext(ctx, probe)
-	var cause interface{ Code() int }
-	if !errors.As(err, &cause) || cause.Code()&0xff != sqliteBusy {
+	if code, _ := dberror.SQLite(err); code != sqliteBusy {
 		return nil, err
 	}
 	return []finding{warning(fmt.Sprintf("other connections have kept the write lock for %v; nothing is published or handled while one holds it", wait),

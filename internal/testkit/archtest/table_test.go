@@ -211,9 +211,10 @@ func adapter(pkg, suite string, mods ...string) row {
 	return r
 }
 
-// library returns what the packages above the engines may import, and then the given rows.
+// library returns what the packages above the engines may import, and then the given rows. They know no database.
 func library(more ...string) []string {
-	return append(downFrom("consumer", "transport", "storage", "subscribe", "processor", "codec/cloudevent", "codec/encryption"), more...)
+	rows := downFrom("consumer", "transport", "storage", "subscribe", "processor", "codec/cloudevent", "codec/encryption")
+	return append(slices.DeleteFunc(rows, func(r string) bool { return r == "internal/sqltx/database/*" }), more...)
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

@@ -72,6 +72,10 @@ func TestViolationsAreReported(t *testing.T) {
 			"internal/util/lifecycle", "lifecycle.go", module + "/storage",
 			[]string{"internal/util/lifecycle may not import storage"},
 		},
+		"facade to a database": {
+			"cap", "publish.go", module + "/internal/sqltx/database/pgstandby",
+			[]string{"cap may not import internal/sqltx/database/pgstandby"},
+		},
 		"group to a higher group": {
 			"internal/engine/unroutable", "unroutable.go", module + "/internal/consumer/limit",
 			[]string{"internal/engine/unroutable may not import internal/consumer/limit"},

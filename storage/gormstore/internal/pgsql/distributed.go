@@ -2,11 +2,11 @@ package pgsql
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/capbus/gocap/internal/diag/risk"
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -17,10 +17,7 @@ func isCockroach(product string) bool { return strings.Contains(product, "Cockro
 
 // explainCheckError names CockroachDB as the cause if the server could not report PostgreSQL's settings.
 func explainCheckError(ctx context.Context, db dialect.RowQuerier, err error) error {
-	if _, answered := errors.AsType[interface {
-		error
-		SQLState() string
-	}](err); !answered {
+	if dberror.Postgres(err) == "" {
 		return err
 	}
 	var product string
