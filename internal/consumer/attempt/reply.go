@@ -142,5 +142,8 @@ func (rt *Runner) reply(ctx context.Context) error {
 // its access to the inbox transaction are those of the attempt. Its tenant is the request's, as the requester expects.
 func replyContext(ctx, handlerCtx context.Context) context.Context {
 	merged := tenant.With(valuesContext{ctx, context.WithoutCancel(handlerCtx)}, tenant.From(ctx))
-	return handlercall.From(ctx).Enter(merged, handlercall.Safe)
+	if s, hasInbox := handlercall.From(ctx).(*scope); hasInbox {
+		return s.member.enter(merged, handlercall.Safe)
+	}
+	return merged
 }
