@@ -49,12 +49,30 @@ func openMariaDB(t *testing.T, dsn string, dial dialFunc) *sql.DB {
 	t.Helper()
 	cfg, err := mysql.ParseDSN(dsn)
 	harness.Must(t, err)
-	cfg.DialFunc, cfg.Logger = dial, &mysql.NopLogger{}
+	cfg.Logger = &mysql.NopLogger{}
+	if dial != nil {
+		cfg.DialFunc = closingAfterTheTest(t, dial)
+	}
 	connector, err := mysql.NewConnector(cfg)
 	harness.Must(t, err)
 	db := sql.OpenDB(connector)
 	t.Cleanup(func() { _ = db.Close() }) // the server may have been killed
 	return db
+}
+
+// closingAfterTheTest stands in for the timeout that an application's own pool needs. The driver's COMMIT
+// ignores its context, so a silent cut at that moment would otherwise leave it waiting for ever.
+func closingAfterTheTest(t *testing.T, dial dialFunc) dialFunc {
+	t.Helper()
+	ended, end := context.WithCancel(context.WithoutCancel(t.Context()))
+	t.Cleanup(end)
+	return func(ctx context.Context, kind, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, kind, addr)
+		if err == nil {
+			context.AfterFunc(ended, func() { _ = conn.Close() })
+		}
+		return conn, err
+	}
 }
 
 func postgresOpener(t *testing.T, dsn string) opener {
