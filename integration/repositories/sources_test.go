@@ -17,6 +17,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/storage/gormstore"
 )
 
 // dialectorOf opens another pool on a database.
@@ -37,9 +39,15 @@ func dialectorOf(t *testing.T, kind, dsn string) gorm.Dialector {
 // siteWithSources returns a started site whose dbresolver has the given default sources.
 func siteWithSources(t *testing.T, kind, dsn string, sources ...string) *site {
 	t.Helper()
-	s := &site{T: t, kind: kind, store: harness.OpenStore(t, kind, dsn, 10)}
-	s.sql = s.store.ContextSQLDB()
-	harness.Must(t, s.store.DB().Exec("CREATE TABLE items (n integer PRIMARY KEY)").Error)
+	store := harness.OpenStore(t, kind, dsn, 10)
+	harness.Must(t, store.DB().Exec("CREATE TABLE items (n integer PRIMARY KEY)").Error)
+	return siteOnSources(t, kind, store, sources...)
+}
+
+// siteOnSources is siteWithSources for a store whose table exists.
+func siteOnSources(t *testing.T, kind string, store *gormstore.Store, sources ...string) *site {
+	t.Helper()
+	s := &site{T: t, kind: kind, store: store, sql: store.ContextSQLDB()}
 	var cfg dbresolver.Config
 	for _, source := range sources {
 		cfg.Sources = append(cfg.Sources, dialectorOf(t, kind, source))
@@ -89,6 +97,7 @@ func TestDBResolverWithADefaultSourceInAnotherDatabase(t *testing.T) {
 			harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
 				s.refused("a write", creating(1)(db.WithContext(ctx)), "another database")
 				s.refused("a read", db.WithContext(ctx).Find(&[]item{}).Error, "another database")
+				s.refused("a row", db.WithContext(ctx).Raw("SELECT n FROM items").Row().Scan(new(int)), "another database")
 				s.refused("the context first", db.WithContext(ctx).Clauses(dbresolver.Write).Transaction(creating(2)), "NoTx")
 				s.refused("the clause first", db.Clauses(dbresolver.Write).WithContext(ctx).Transaction(creating(3)), "NoTx")
 				return creating(4)(db.WithContext(cap.ContextWithTx(ctx, cap.NoTx)))
@@ -114,4 +123,71 @@ func TestDBResolverWithADefaultSourceInAnotherSchema(t *testing.T) {
 	s := siteWithSources(t, "postgres", dsn, asRole.String())
 	err = s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) })
 	s.refused("the default search path of another user", err, "another database")
+}
+
+func TestDBResolverWithAStoreThatSearchesAFurtherSchema(t *testing.T) {
+	t.Parallel()
+	for name, hidden := range map[string]bool{"the table is found": false, "the table is hidden": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dsn := harness.NewPostgres(t)
+			harness.ExecPostgres(t, dsn, "CREATE SCHEMA cap; CREATE TABLE items (n integer PRIMARY KEY)")
+			if hidden {
+				harness.ExecPostgres(t, dsn, "CREATE TABLE cap.items (n integer PRIMARY KEY)")
+			}
+			store := harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "search_path", "cap,public"), 10)
+			s := siteOnSources(t, "postgres", store, dsn)
+			write := func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }
+			if !hidden {
+				s.commits("a write", write, 1)
+				return
+			}
+			err := s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return write(ctx) })
+			s.refused("a write", err, "another database")
+		})
+	}
+}
+
+func TestDBResolverWithASourceThatNamesNoDatabase(t *testing.T) {
+	t.Parallel()
+	cfg := harness.NewMariaDB(t)
+	bare := cfg.Clone()
+	bare.DBName = ""
+	s := siteWithSources(t, "mariadb", cfg.FormatDSN(), bare.FormatDSN())
+	harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
+		return creating(1)(s.gorm.WithContext(ctx).Table(cfg.DBName + ".items"))
+	}))
+	harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM "+cfg.DBName+".items"), []string{"1"})
+}
+
+// A source's pool may be full of requests that wait for the transaction's locks.
+func TestDBResolverTransactionNeedsNoConnectionOfASource(t *testing.T) {
+	t.Parallel()
+	harness.EachKind(t, func(t *testing.T, kind string) {
+		dsn := harness.NewDSN(t, kind)
+		s := siteWithSources(t, kind, dsn, dsn)
+		source, err := s.store.DB().Clauses(dbresolver.Write).DB()
+		harness.Must(t, err)
+		source.SetMaxOpenConns(1)
+		taken, err := source.Conn(t.Context())
+		harness.Must(t, err)
+		limited, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
+		defer cancel()
+		err = s.bus.JoinTx(limited, func(ctx context.Context, _ cap.Tx) error {
+			return errors.Join(s.gorm.WithContext(ctx).Find(&[]item{}).Error, creating(1)(s.gorm.WithContext(ctx)))
+		})
+		harness.Must(t, errors.Join(err, taken.Close()))
+		s.expect("a read and a write", "", 1)
+	})
+}
+
+func TestDBResolverInATenantsSchema(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA acme")
+	s := siteWithSources(t, "postgres", dsn, harness.WithSetting(t, dsn, "search_path", "public"))
+	s.commits("a write", func(ctx context.Context) error {
+		_, err := s.sql.ExecContext(ctx, "SELECT set_config('search_path', 'acme, public', true)")
+		return errors.Join(err, creating(1)(s.gorm.WithContext(ctx)))
+	}, 1)
 }

@@ -42,6 +42,7 @@ func (s *Store) ContextSQLDB() *sql.DB {
 // callbacks and plugins of DB, except that it does not use gorm's cache of prepared statements.
 //
 // The first call may register callbacks, so make it after adding plugins and before DB is in use.
+// If dbresolver has default sources, that call also asks each for its database, for at most ten seconds in all.
 // From then on, a bus warns if a handler writes through DB and fails. Package sqlite has an example.
 func (s *Store) ContextDB() *gorm.DB {
 	pool := s.ContextSQLDB()

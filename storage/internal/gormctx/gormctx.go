@@ -2,6 +2,7 @@
 package gormctx
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"reflect"
@@ -25,13 +26,34 @@ func PoolOf(tx *sql.Tx) *sql.DB {
 // KeepOnHandle registers, once, the callbacks that the sessions of db on a ctxpool need. They do nothing in
 // other sessions.
 func KeepOnHandle(db *gorm.DB) error {
+	k := keeper{root: db, sources: &sourceCheck{}}
+	wrapped, err := k.register()
+	if wrapped && err == nil {
+		k.matchSources()
+	}
+	return err
+}
+
+// placement is a position among gorm's callbacks.
+type placement interface {
+	Register(name string, fn func(*gorm.DB)) error
+	Replace(name string, fn func(*gorm.DB)) error
+}
+
+// register reports whether it has found dbresolver for the first time.
+func (k keeper) register() (wrapped bool, err error) {
 	const name = "gocap:follow_context"
 	registering.Lock()
 	defer registering.Unlock()
-	c := db.Callback()
-	k := keeper{root: db, sources: &sourceCheck{}}
-	if err := k.wrapResolver(); err != nil || c.Raw().Get(name) != nil {
-		return err
+	c := k.root.Callback()
+	wrapped, err = k.wrapResolver()
+	registered := c.Raw().Get(name) != nil
+	if err != nil || registered && !wrapped {
+		return wrapped, err
+	}
+	set := placement.Register
+	if registered { // all callbacks must share one sourceCheck
+		set = placement.Replace
 	}
 	first := func(withoutDefaultTx string) string {
 		const begin = "gorm:begin_transaction"
@@ -40,13 +62,13 @@ func KeepOnHandle(db *gorm.DB) error {
 		}
 		return withoutDefaultTx
 	}
-	return errors.Join(
-		c.Create().Before(first("gorm:before_create")).Register(name, k.keepOnHandle),
-		c.Update().Before(first("gorm:setup_reflect_value")).Register(name, k.keepOnHandle),
-		c.Delete().Before(first("gorm:before_delete")).Register(name, k.keepOnHandle),
-		c.Query().Before("gorm:query").Register(name, k.keepOnHandle),
-		c.Row().Before("gorm:row").Register(name, k.keepOnHandle),
-		c.Raw().Before("gorm:raw").Register(name, k.keepOnHandle),
+	return wrapped, errors.Join(
+		set(c.Create().Before(first("gorm:before_create")), name, k.keepOnHandle),
+		set(c.Update().Before(first("gorm:setup_reflect_value")), name, k.keepOnHandle),
+		set(c.Delete().Before(first("gorm:before_delete")), name, k.keepOnHandle),
+		set(c.Query().Before("gorm:query"), name, k.keepOnHandle),
+		set(c.Row().Before("gorm:row"), name, k.keepRowOnHandle),
+		set(c.Raw().Before("gorm:raw"), name, k.keepOnHandle),
 	)
 }
 
@@ -87,6 +109,19 @@ func (k keeper) keepOnHandle(db *gorm.DB) {
 		if k.isPlain(pool) {
 			statement.ConnPool = handle
 		}
+	}
+}
+
+// keepRowOnHandle is keepOnHandle for gorm's Row, which returns nil after an error, so that Scan would panic.
+func (k keeper) keepRowOnHandle(db *gorm.DB) {
+	k.keepOnHandle(db)
+	err := db.Error
+	if err == nil {
+		return
+	}
+	if rows, _ := db.Get("rows"); rows == false && handleOf(db) != nil {
+		refusing := ctxtx.With(db.Statement.Context, ctxtx.State{Tx: func(context.Context) (any, error) { return nil, err }})
+		db.Statement.Dest = handleOf(db).QueryRowContext(refusing, "SELECT 1")
 	}
 }
 

@@ -18,13 +18,13 @@ const resolverName = "gorm:db_resolver"
 const sourceDraws = 256
 
 // wrapResolver makes Clauses(dbresolver.Write).Begin a savepoint. Begin runs no callback, but the clause
-// calls the plugin's own by name.
-func (k keeper) wrapResolver() error {
+// calls the plugin's own by name. It returns false if there is nothing new to wrap.
+func (k keeper) wrapResolver() (bool, error) {
 	const marker = "gocap:resolver_wrapped"
 	queries := k.root.Callback().Query()
 	resolve := queries.Get(resolverName)
 	if resolve == nil || queries.Get(marker) != nil {
-		return nil
+		return false, nil
 	}
 	wrapped := func(db *gorm.DB) {
 		resolve(db)
@@ -43,7 +43,7 @@ func (k keeper) wrapResolver() error {
 			db.Statement.ConnPool = undecidedPool{DB: chosen, keeper: k, session: db, handle: handle}
 		}
 	}
-	return errors.Join(queries.Before("*").Replace(resolverName, wrapped), queries.Register(marker, func(*gorm.DB) {}))
+	return true, errors.Join(queries.Before("*").Replace(resolverName, wrapped), queries.Register(marker, func(*gorm.DB) {}))
 }
 
 // undecidedPool is dbresolver's choice for a session that may still get a context with a transaction.
