@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -98,4 +99,19 @@ func TestErrorOfAnIdleTransactionNamesTheServersTimeout(t *testing.T) {
 		s.handle("once", func(ctx context.Context) error { return handle(ctx, 1) })
 		s.expect("Handle", want)
 	}, "mariadb", "own mariadb", "postgres")
+}
+
+func TestErrorOfACancelledStatementDoesNotNameTheServersTimeout(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "mariadb")
+	s.start()
+	err := s.bus.JoinTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
+		db, _ := tx.(*gorm.DB)
+		limited, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
+		defer cancel()
+		return db.WithContext(limited).Exec("INSERT INTO items SELECT SLEEP(3)").Error
+	})
+	if !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "wait_timeout") {
+		t.Errorf("got %v, want only the deadline", err)
+	}
 }

@@ -1,6 +1,8 @@
 package gormstore
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,7 +17,8 @@ const minWaitTimeout = time.Second
 func (t *inboxTx) ExplainIdle(err error) error {
 	idle, endErr := t.session.Idle()
 	connectionLost := endErr != nil && !dialect.IsTxDone(endErr) && !t.s.d.IsServerError(endErr)
-	if !connectionLost || idle < minWaitTimeout || t.scope().Rules.Syntax() != sqlkind.MySQL {
+	cancelled := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) // the driver has then closed it
+	if !connectionLost || cancelled || idle < minWaitTimeout || t.scope().Rules.Syntax() != sqlkind.MySQL {
 		return err
 	}
 	return fmt.Errorf("%w (the connection was lost after the transaction had been idle for up to %s; if that exceeds the server's wait_timeout, "+
