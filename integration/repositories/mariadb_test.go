@@ -72,3 +72,23 @@ func TestColumnsAfterTheLastRowOfAResult(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// typeScanner records the type of the value that the driver gives it.
+type typeScanner struct{ name string }
+
+func (s *typeScanner) Scan(value any) error {
+	s.name = fmt.Sprintf("%T", value)
+	return nil
+}
+
+// docs/databases.md describes this difference.
+func TestScannerGetsAnUnsignedValueWithInterpolateParams(t *testing.T) {
+	t.Parallel()
+	for kind, want := range map[string]string{"mariadb": "uint64", "own mariadb": "int64"} {
+		var got typeScanner
+		harness.Must(t, newSite(t, kind).sql.QueryRowContext(t.Context(), "SELECT CAST(? AS UNSIGNED) + 10000000000", 1).Scan(&got))
+		if got.name != want {
+			t.Errorf("%s: the scanner got %s, want %s", kind, got.name, want)
+		}
+	}
+}

@@ -22,14 +22,20 @@ func (s *service) joinBriefly() storage.Member {
 	return m
 }
 
-// leaveByCrash stores messages of the key "k" for an instance whose lease then expires.
-func (s *service) leaveByCrash(texts ...string) (recs []*storage.Record) {
-	s.Helper()
+// keyedRecords returns inbox rows of the key "k".
+func keyedRecords(texts ...string) (recs []*storage.Record) {
 	for _, text := range texts {
 		recs = append(recs, &storage.Record{
 			ID: ids.New(), Version: "v1", Topic: "t", Group: "g", Subscriber: "t", Key: "k", MessageID: cap.NewID(), Headers: []byte(`{}`), Body: []byte(strconv.Quote(text)),
 		})
 	}
+	return recs
+}
+
+// leaveByCrash stores messages of the key "k" for an instance whose lease then expires.
+func (s *service) leaveByCrash(texts ...string) []*storage.Record {
+	s.Helper()
+	recs := keyedRecords(texts...)
 	_, err := s.joinBriefly().Accept(s.Context(), recs...)
 	s.must(err)
 	pass(2 * time.Second)

@@ -31,3 +31,24 @@ func TestTakeoverAfterACrashIsLoggedOnce(t *testing.T) {
 		wantText(s, lines, "messages=3\n")
 	})
 }
+
+func TestTakeoverAfterACleanStopIsNotLogged(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		var log logJournal
+		stopped := s.joinBriefly()
+		_, err := stopped.Accept(s.Context(), keyedRecords("1", "2")...)
+		s.must(err)
+		s.must(stopped.Leave(s.Context()))
+		logged := func(o *cap.Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
+		s.start(logged, subscribe.To("t", j.handle, subscribe.Group("g"), subscribe.Ordered()))
+		pass(time.Minute)
+		s.wantCalls(&j, "1", "2")
+		for _, line := range log.take() {
+			if strings.Contains(line, "took over") {
+				s.Errorf("logged %q", line)
+			}
+		}
+	})
+}
