@@ -2,6 +2,7 @@ package repositories
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 // This file tests the statements that postgres.Open sends together with the next one.
@@ -188,6 +190,26 @@ func TestDeadConnectionAtBeginCostsNoAttempt(t *testing.T) {
 			s.wantNoAttempt(name, func(c *tappedConn) { _ = c.Close() }, f)
 		}
 	}, "tapped cache_statement", "tapped pgx")
+}
+
+// hidingStore wraps its transactions, and so hides their optional interfaces.
+type hidingStore struct{ storage.Storage }
+
+func (w hidingStore) Unwrap() storage.Storage { return w.Storage }
+
+func (w hidingStore) Begin(ctx context.Context) (storage.Tx, error) {
+	tx, err := w.Storage.Begin(ctx)
+	return struct{ storage.Tx }{tx}, err
+}
+
+func TestDeadConnectionAtBeginCostsNoAttemptBehindAWrapper(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(s *site) {
+		run := func(ctx context.Context, _ int) error { return (*s.work.Load())(ctx) }
+		s.bus = harness.StartBus(s.T, hidingStore{s.store}, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(
+			harness.Subscribe("serializable", run, subscribe.FailedRetryCount(2), subscribe.Isolation(sql.LevelSerializable))))
+		s.wantNoAttempt("wrapped", func(c *tappedConn) { _ = c.Close() }, func(ctx context.Context) error { return insert(ctx, s.sql, 1) })
+	}, "tapped cache_statement")
 }
 
 func TestSilenceAtBeginCostsNoAttemptDespiteAShortDeadline(t *testing.T) {
