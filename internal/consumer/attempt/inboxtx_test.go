@@ -7,6 +7,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 )
 
 func TestWhichFailuresASlowBeginExcuses(t *testing.T) {
@@ -25,8 +27,23 @@ func TestWhichFailuresASlowBeginExcuses(t *testing.T) {
 		{declined, 2 * time.Second, true},
 		{Snooze(time.Hour), 2 * time.Second, false},
 	} {
-		if got := mayBeCausedByWait(c.result, c.wait); got != c.want {
+		var begin ahead.Statement
+		begin.SetWait(c.wait)
+		if got := mayBeCausedByWait(c.result, &begin); got != c.want {
 			t.Errorf("%v after a wait of %s: got %t", c.result, c.wait, got)
 		}
+	}
+}
+
+func TestInterruptedBeginExcusesAFlattenedTimeout(t *testing.T) {
+	t.Parallel()
+	var begin ahead.Statement
+	begin.SetWait(700 * time.Millisecond)
+	begin.Interrupt()
+	if !mayBeCausedByWait(errors.New("save: context deadline exceeded"), &begin) {
+		t.Error("the failure counts as an attempt")
+	}
+	if mayBeCausedByWait(Snooze(time.Hour), &begin) {
+		t.Error("a snooze is taken for a failure")
 	}
 }
