@@ -123,6 +123,8 @@ func TestDoctorsGrantsRepairAReadOnlyUser(t *testing.T) {
 			for _, command := range []string{"stats", "export", "audit", "migrate status", "retry --all --dry-run"} {
 				s.run(0, command)
 			}
+			admin.publish("nobody", "1", cap.WithKey("k"))
+			s.run(0, "show", admin.publish("nobody", "2", cap.WithKey("k"))).has("An earlier message with its key")
 			o := s.run(cli.ExitProblems, "doctor --json")
 			o.has("INSERT, UPDATE, DELETE is denied", "cap_published", "cap_received", "cap_instances", "cap_lock", "cap_bus_metadata")
 			if o.contains("cap_migrations") {

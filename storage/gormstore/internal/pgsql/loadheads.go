@@ -116,7 +116,11 @@ func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 		rows = `(SELECT * FROM ` + rows + ` LIMIT l.n) AS h`
 	}
 	wanted := `CASE WHEN owner = ` + a.add(l.Owner, "bigint") + ` AND due_at <= ` + pgNow + ` AND size <= ` + a.add(l.RowBytes, "bigint") + ` THEN `
-	return plan(`SELECT `+d.headColumns()+`, `+wanted+d.afterBarrier(&a, l.Owner, pgFields(l.Box))+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
+	fields := pgFields(l.Box)
+	if l.Owner != 0 { // Otherwise no record is loaded, and the barrier's lock would refuse a user who may only read.
+		fields = d.afterBarrier(&a, l.Owner, fields)
+	}
+	return plan(`SELECT `+d.headColumns()+`, `+wanted+fields+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
 		` CROSS JOIN LATERAL (`+keys+`) AS n CROSS JOIN LATERAL `+rows, a)
 }
 
