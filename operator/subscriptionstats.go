@@ -21,7 +21,7 @@ type SubscriptionStats struct {
 	Backlog Amount `json:"backlog"`
 	Failed  Amount `json:"failed"`
 	Pause   *Pause `json:"pause,omitempty"`
-	// NotDue counts the retries in Backlog whose time had not come at the census. The first is due at NextRetry.
+	// NotDue counts the retries and snoozed messages in Backlog whose time had not come at the census. The first retry is due at NextRetry.
 	NotDue    int       `json:"not_due,omitempty"`
 	NextRetry time.Time `json:"next_retry,omitzero"`
 	// Overdue is how long the next message has been due. A message stays due while its handler runs.
@@ -147,8 +147,8 @@ func (s *SubscriptionStats) addLine(line storage.LineCount, countedAt time.Time)
 		return
 	}
 	s.Backlog.Count += line.Rows
-	if line.NotDue > 0 {
-		s.NotDue = line.NotDue
+	s.NotDue += line.NotDue
+	if line.State == Retrying && line.NotDue > 0 {
 		s.NextRetry = countedAt.Add(line.NextDueIn).UTC()
 	}
 }
@@ -236,9 +236,9 @@ func (s *SubscriptionStats) forecast(g GroupStats) {
 	timeAtRate := func(messages int64) time.Duration {
 		return s.Recent.Length * time.Duration(due) / time.Duration(messages)
 	}
-	awaitsRetries := s.NotDue > 0 && s.Overdue == 0 // the due messages are behind retries of their keys
+	blocked := s.Overdue == 0 && (s.NotDue > 0 || s.Failed.Count > 0) // the due messages are behind retries or held messages of their keys
 	keepsUp := due == 0 || finished > 0 && timeAtRate(finished) < ordinaryBacklog
-	if keepsUp || awaitsRetries || s.Partial || s.Pause != nil || g.Pause != nil {
+	if keepsUp || blocked || s.Partial || s.Pause != nil || g.Pause != nil {
 		return
 	}
 	s.Growing = s.Recent.Arrived > finished

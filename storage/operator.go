@@ -357,7 +357,7 @@ type LineCount struct {
 	Group, Topic string
 	Rows         int
 	Subscriber   string `json:",omitempty"` // see SubscriptionInspector
-	// NotDue is how many of a line's retrying rows are not due yet, and NextDueIn is the time until the
+	// NotDue is how many of a line's retrying or snoozed rows are not due yet, and NextDueIn is the time until the
 	// first of those is. They are optional, and are read only from SubscriptionInspector.
 	NotDue    int           `json:"-"`
 	NextDueIn time.Duration `json:"-"`

@@ -89,7 +89,7 @@ func (b *box) countState(
 		if l.State = state; state == storage.StateFailed && l.Unfinished > 0 {
 			held[l.Group] += l.Unfinished
 		}
-		if state == storage.StateRetrying && field == "subscriber" && l.Later > 0 {
+		if state != storage.StateFailed && field == "subscriber" && l.Later > 0 {
 			l.NotDue = l.Later
 			l.NextDueIn = between(now, l.NextDue)
 		}

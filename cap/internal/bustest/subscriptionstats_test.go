@@ -162,6 +162,34 @@ func TestOnlyDueMessagesAreForecast(t *testing.T) {
 	})
 }
 
+func TestSnoozedMessagesAndHeldKeysAreNotForecast(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		result  error
+		options []subscribe.Option
+	}{
+		"snoozed": {result: subscribe.Snooze(2 * time.Hour)},
+		"held":    {subscribe.Reject(errIndex), []subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}},
+	} {
+		inService(t, func(s *service) {
+			bus := s.start(nil, inShop("mail", func(ctx context.Context, text string) error {
+				if text == "waiting" {
+					return c.result
+				}
+				return takesASecond(ctx, text)
+			}, append(c.options, subscribe.Concurrency(1))...))
+			for range 100 {
+				s.change(bus, "waiting")
+			}
+			s.publishBacklog(bus, 200)
+			pass(210 * time.Second)
+			if mail := s.figures()[0]; mail.Backlog.Count == 0 || mail.DrainTime != 0 || !mail.NextRetry.IsZero() {
+				t.Errorf("%s: %s messages drain in %s, with a retry at %s", name, mail.Backlog, mail.DrainTime, mail.NextRetry)
+			}
+		})
+	}
+}
+
 func TestNoForecastFromAMinuteWithAPauseOrOtherWorkers(t *testing.T) {
 	t.Parallel()
 	slowDown := func(s *service) { s.setMailWorkers(1, operator.WorkersOptions{}) }

@@ -43,7 +43,7 @@ func (all Lines) Add(l storage.LineCount) {
 	key := storage.LineCount{State: l.State, Group: l.Group, Topic: l.Topic, Subscriber: l.Subscriber}
 	sum := cmp.Or(all[key], key)
 	sum.Rows += l.Rows
-	if l.State == storage.StateRetrying && l.NotDue > 0 {
+	if l.State != storage.StateFailed && l.NotDue > 0 {
 		if sum.NotDue == 0 || l.NextDueIn < sum.NextDueIn {
 			sum.NextDueIn = l.NextDueIn
 		}
