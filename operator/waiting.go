@@ -27,6 +27,7 @@ const (
 	WaitNoInstance         WaitKind = "no-instance"         // none has its version and its subscription
 	WaitUnroutable         WaitKind = "unroutable"          // its topic has no subscriber: Report
 	WaitBrokerDown         WaitKind = "broker-down"         // Report, Since, Error
+	WaitBrokerBusy         WaitKind = "broker-busy"         // the last send was not accepted: Until
 	WaitWorker             WaitKind = "worker"              // or a limit: MayBeRunning, Backlog, DrainTime
 	WaitDue                WaitKind = "due"                 // no cause is known: the fields of WaitWorker
 )
@@ -130,6 +131,8 @@ func (w *waitingRow) addDueTime() {
 	case w.row.DueIn <= 0:
 	case w.row.State() == Retrying:
 		w.add(WaitReason{Kind: WaitRetry, Until: w.row.Position.DueAt, Error: w.row.LastError})
+	case w.box == Published && w.row.State() == Scheduled: // only transport.ErrBusy postpones such a row
+		w.add(WaitReason{Kind: WaitBrokerBusy, Until: w.row.Position.DueAt})
 	default:
 		w.add(WaitReason{Kind: WaitDelay, Until: w.row.Position.DueAt})
 	}

@@ -33,12 +33,15 @@ func TestEveryReasonForWaiting(t *testing.T) {
 	})
 }
 
-// brokenTopic is a broker that is unavailable for the topic "down".
+// brokenTopic is a broker that is unavailable for the topic "down", and has no room for the topic "full".
 type brokenTopic struct{ *memqueue.Queue }
 
 func (b brokenTopic) Send(ctx context.Context, msgs []*transport.Message) []error {
 	if msgs[0].Topic == "down" {
 		return slices.Repeat([]error{transport.ErrUnavailable}, len(msgs))
+	}
+	if msgs[0].Topic == "full" {
+		return slices.Repeat([]error{transport.ErrBusy}, len(msgs))
 	}
 	return b.Queue.Send(ctx, msgs)
 }
@@ -119,6 +122,7 @@ func (s stuckService) checkOutbox() {
 	unroutable := s.publish("nobody", "1", cap.WithKey("u"))
 	s.wantReasons(operator.Published, unroutable, "had no subscriber", operator.WaitRetry, operator.WaitUnroutable)
 	s.wantReasons(operator.Published, s.publish("retry", "2", cap.WithKey("u")), "nobody "+unroutable, operator.WaitKey)
+	s.wantReasons(operator.Published, s.publish("full", "1"), "did not accept it", operator.WaitBrokerBusy)
 	s.wantReasons(operator.Published, s.publish("down", "1"), "Why it has not finished", operator.WaitBrokerDown)
 	harness.Stop(s.t, s.bus)
 	s.wantReasons(operator.Published, delayed, "No running instance sends", operator.WaitDelay, operator.WaitNoInstance)
