@@ -144,6 +144,8 @@ type Workers struct {
 	Instances int `json:"instances"`
 	Applied   int `json:"applied,omitempty"`
 	Older     int `json:"older,omitempty"`
+	// Limit is the lowest number that an instance runs in place of a higher one in Change, or 0.
+	Limit int `json:"limit,omitempty"`
 	// Advised is the highest SubscriptionState.AdvisedWorkers.
 	Advised int `json:"advised,omitempty"`
 	// MaxTransactions and MaxBatches are those of the newest instance that reports its SubscriptionState.
@@ -172,6 +174,9 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 		}
 		if w.Change != nil && state.Workers == min(w.Change.Workers, cmp.Or(state.MaxWorkers, MaxWorkers)) {
 			w.Applied++
+			if state.Workers < cmp.Or(w.Limit, w.Change.Workers) {
+				w.Limit = state.Workers
+			}
 		}
 		w.Advised = max(w.Advised, state.AdvisedWorkers)
 		w.MaxTransactions = in.MaxTransactions

@@ -81,7 +81,7 @@ func TestTransactionalWorkersAreNotRaisedBeyondThePool(t *testing.T) {
 		harness.WithSubscriptions(harness.Subscribe("placed", handle, subscribe.Name("charge"), subscribe.Concurrency(2))))
 	s.run(0, "workers g 256 --subscriber charge").has("allow only 6 handlers")
 	bus.Wake()
-	s.waitFor("stats --subscriptions", "(on 1 of 1 instance)")
+	s.waitFor("stats --subscriptions", "(on 1 of 1 instance), but only 6 can run")
 	s.run(0, "instances").has("g placed false charge 6")
 	harness.WantNote(t, bus, "only 6 run, because the pool")
 }

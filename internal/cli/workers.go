@@ -101,6 +101,8 @@ func describeWorkers(w operator.Workers) string {
 		return nonZero(w.Declared)
 	case w.Instances == 0:
 		return fmt.Sprintf("%d (no instance)", w.Change.Workers)
+	case w.Limit > 0:
+		return fmt.Sprintf("%d instead of %d (on %d of %s), but only %d can run", w.Change.Workers, w.Declared, w.Applied, plural(w.Instances, "instance"), w.Limit)
 	}
 	return fmt.Sprintf("%d instead of %d (on %d of %s)", w.Change.Workers, w.Declared, w.Applied, plural(w.Instances, "instance"))
 }
