@@ -84,4 +84,9 @@ func TestTransactionalWorkersAreNotRaisedBeyondThePool(t *testing.T) {
 	s.waitFor("stats --subscriptions", "(on 1 of 1 instance), but only 6 can run")
 	s.run(0, "instances").has("g placed false charge 6")
 	harness.WantNote(t, bus, "only 6 run, because the pool")
+
+	harness.Stop(t, bus)
+	bus = harness.StartBus(t, harness.OpenStore(t, "postgres", s.dsn, 8), newQueue(), harness.WithSubscriptions(
+		harness.Subscribe("placed", handle, subscribe.Name("charge"), subscribe.Concurrency(2)), harness.Subscribe("paid", handle)))
+	harness.WantNote(t, bus, "only 5 run, because the pool")
 }

@@ -83,6 +83,9 @@ func (rt *route) declaredWorkers() int {
 func (rt *route) maxWorkers() int {
 	alwaysInTx := rt.BeginsTx && !slices.ContainsFunc(rt.Members, func(m Route) bool { return !m.BeginsTx })
 	if slots := MaxTransactions(rt.group.c); alwaysInTx && slots > 0 {
+		if len(rt.group.c.queues) > 1 {
+			slots-- // Otherwise each call of another subscription would wait for one of these to end.
+		}
 		return min(rt.maxBatches(), max(rt.declaredWorkers(), slots))
 	}
 	return rt.maxBatches()
