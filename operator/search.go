@@ -31,6 +31,7 @@ func (o *Operator) list(ctx context.Context, f Filter, p storage.Page) (storage.
 		return storage.Listing{}, err
 	}
 	p.TimeLimit = o.scanTime
+	p.SkipFinished = true
 	if f.Cause == "" {
 		return o.store.List(ctx, f, p)
 	}

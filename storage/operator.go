@@ -190,6 +190,9 @@ type Page struct {
 	// Unfinished lets the storage leave out terminal rows, so that it can find held ones without
 	// scanning those. A storage may ignore it; the caller checks the rows.
 	Unfinished bool
+	// SkipFinished lets the storage find the next row of a large backlog with work that grows with that backlog,
+	// instead of returning empty pages for the finished rows before it. A storage may ignore it.
+	SkipFinished bool
 }
 
 // SearchedBodyBytes is how much of a body Page.BodyPart covers.

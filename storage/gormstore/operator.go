@@ -49,9 +49,8 @@ func (s *Store) searchSQL(ctx context.Context, db dialect.Querier, f storage.Fil
 // CanSearch implements storage.Searcher.
 func (s *Store) CanSearch() bool { return true }
 
-// List implements storage.Operator. One call scans at most 20,000 rows, and may read the
-// indexes of unfinished rows to skip finished ones. Content is read by
-// a second statement, which omits rows deleted in between.
+// List implements storage.Operator. One call scans at most 20,000 rows. With Page.SkipFinished, it may also read
+// the indexes of unfinished rows. Content is read by a second statement, which omits rows deleted in between.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (l storage.Listing, err error) {
 	if err := cmp.Or(s.err, f.Validate(), p.Validate()); err != nil {
 		return l, err
@@ -72,7 +71,7 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	if err != nil || none {
 		return storage.Listing{}, err
 	}
-	if v.Source == dialect.InBacklog {
+	if v.Source == dialect.InBacklog && p.SkipFinished {
 		return s.scanBacklog(ctx, v, p, outOfTime)
 	}
 	return s.scanPage(ctx, v, p, outOfTime)

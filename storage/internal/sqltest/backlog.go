@@ -23,14 +23,19 @@ func ListsLargeBacklog(t *testing.T, s *gormstore.Store) {
 		mostCalls             = 13 // the rows fill 11 pages, and each long gap costs one more
 	)
 	f := storage.Filter{Box: storage.Outbox, States: []storage.State{storage.StateScheduled, storage.StateRetrying}}
-	first, err := s.List(t.Context(), f, storage.Page{Limit: 1, Oldest: true})
+	bounded, err := s.List(t.Context(), f, storage.Page{Limit: 1, Oldest: true})
+	must(t, err)
+	if len(bounded.Rows) > 0 || bounded.Next == 0 {
+		t.Errorf("without SkipFinished, the first page is %+v, want an empty one with a cursor", bounded)
+	}
+	first, err := s.List(t.Context(), f, storage.Page{Limit: 1, Oldest: true, SkipFinished: true})
 	must(t, err)
 	if len(first.Rows) != 1 || first.Rows[0].Topic != strconv.Itoa(oldestRow) {
 		t.Fatalf("the first page is %+v, want the oldest unfinished row", first)
 	}
 	for _, oldest := range []bool{true, false} {
 		var calls, rows int
-		for p := (storage.Page{Limit: storage.MaxPage, Oldest: oldest}); calls == 0 || p.After != 0; calls++ {
+		for p := (storage.Page{Limit: storage.MaxPage, Oldest: oldest, SkipFinished: true}); calls == 0 || p.After != 0; calls++ {
 			l, err := s.List(t.Context(), f, p)
 			must(t, err)
 			rows += len(l.Rows)
