@@ -137,13 +137,13 @@ func TestDBResolverWithAStoreThatSearchesAFurtherSchema(t *testing.T) {
 			}
 			store := harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "search_path", "cap,public"), 10)
 			s := siteOnSources(t, "postgres", store, dsn)
-			write := func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }
-			if !hidden {
-				s.commits("a write", write, 1)
+			err := s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) })
+			if hidden {
+				s.refused("a write", err, "another database")
 				return
 			}
-			err := s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return write(ctx) })
-			s.refused("a write", err, "another database")
+			harness.Must(t, err)
+			harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM public.items"), []string{"1"})
 		})
 	}
 }
