@@ -21,7 +21,7 @@ func TestEveryReasonHasASentenceAndALink(t *testing.T) {
 		"web-1 (PID 4711)":              {Kind: operator.WaitRunning, Report: report},
 		"holds its key":                 {Kind: operator.WaitHeld},
 		"waits for a retry":             {Kind: operator.WaitRetry},
-		"delayed or snoozed":            {Kind: operator.WaitDelay},
+		"delayed or postponed":          {Kind: operator.WaitDelay},
 		"declined":                      {Kind: operator.WaitKey, Blocker: m},
 		"Group shop was paused by bob":  {Kind: operator.WaitGroupPaused, Pause: pause},
 		"mail of group shop":            {Kind: operator.WaitSubscriptionPaused, Pause: pause},

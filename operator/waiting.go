@@ -18,7 +18,7 @@ const (
 	WaitRunning            WaitKind = "running"             // Report, Since
 	WaitHeld               WaitKind = "held"                // it waits for an operator: Since, Error
 	WaitRetry              WaitKind = "retry"               // Until, Error
-	WaitDelay              WaitKind = "delay"               // delayed or snoozed: Until
+	WaitDelay              WaitKind = "delay"               // delayed, snoozed or otherwise postponed: Until
 	WaitKey                WaitKind = "key"                 // Blocker
 	WaitGroupPaused        WaitKind = "group-paused"        // Pause
 	WaitSubscriptionPaused WaitKind = "subscription-paused" // Pause

@@ -73,7 +73,7 @@ func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy st
 	case operator.WaitRetry:
 		return "It waits for a retry at " + formatTime(r.Until), "run-now " + m.ID
 	case operator.WaitDelay:
-		return "It is delayed or snoozed until " + formatTime(r.Until), "run-now " + m.ID
+		return "It is delayed or postponed until " + formatTime(r.Until), "run-now " + m.ID
 	case operator.WaitKey:
 		b := r.Blocker
 		return fmt.Sprintf("An earlier message with its key has not finished: %s %s is %s", b.Topic, b.MessageID, cmp.Or(stateNote(b), b.State.String())), "show " + b.ID
