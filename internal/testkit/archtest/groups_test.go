@@ -105,3 +105,20 @@ func TestAdaptersDoNotReachTheOtherContract(t *testing.T) {
 		}
 	}
 }
+
+// The engines may import the packages of single databases, so the table alone would let cap reach them.
+func TestTheBusReachesNoSingleDatabase(t *testing.T) {
+	t.Parallel()
+	neutral := []string{"dberror", "sqlkind"} // they serve all databases
+	for _, p := range goList(t, moduleRoot(t)) {
+		if p.ImportPath != module+"/cap" && p.ImportPath != module+"/saga" {
+			continue
+		}
+		for _, dep := range p.Deps {
+			name, isDatabase := strings.CutPrefix(dep, module+"/internal/sqltx/database/")
+			if isDatabase && !slices.Contains(neutral, name) {
+				t.Errorf("%s reaches %s", p.ImportPath, dep)
+			}
+		}
+	}
+}
