@@ -6,5 +6,5 @@
 //   - pool shares the connections of a pool between the application and its buses.
 //   - database has the syntax, error codes and settings of each database.
 //
-// This group may import storage, and the groups diag, message, util and address.
+// This group may import the groups diag, message, util and address. Its parts tx and pool may also import storage.
 package sqltx

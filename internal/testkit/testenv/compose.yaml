@@ -30,7 +30,7 @@ services:
       test: ["CMD", "healthcheck.sh", "--connect", "--innodb_initialized"]
 
   rabbitmq:
-    image: rabbitmq:4-alpine
+    image: rabbitmq:4.2-alpine
     # Its data bear the name of the host.
     hostname: gocap
     environment:
