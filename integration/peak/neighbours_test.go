@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
@@ -31,10 +33,11 @@ func besideNeighbour(t *testing.T, test func(s, neighbour *service)) {
 }
 
 // pastClosedConns is inGorm for a pool on which statements time out. pgx closes their connections, and
-// database/sql fails a call that gets three of those in a row.
+// database/sql fails a call that gets three of those in a row. It uses the plain pool, because ContextDB hides driver.ErrBadConn.
 func pastClosedConns(s *service, ctx context.Context, f func(context.Context, cap.Tx) error) error { //nolint:revive // it is a request
 	for {
-		if err := inGorm(s, ctx, f); ctx.Err() != nil || !errors.Is(err, driver.ErrBadConn) {
+		err := s.store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error { return f(ctx, tx) })
+		if ctx.Err() != nil || !errors.Is(err, driver.ErrBadConn) {
 			return err
 		}
 	}
