@@ -87,7 +87,7 @@ func checkReasons(t *testing.T, store storage.Storage, dsn string) {
 
 	retrying := s.publish("retry", "1")
 	s.wantReasons(operator.Received, retrying, "Last error: ", operator.WaitRetry)
-	s.wantReasons(operator.Received, s.publish("snooze", "1"), "snoozed until", operator.WaitDelay)
+	s.wantReasons(operator.Received, s.publish("snooze", "1"), "postponed until", operator.WaitDelay)
 	held := s.publish("hold", "1", cap.WithKey("k"))
 	s.publish("hold", "2", cap.WithKey("k"))
 	s.wantReasons(operator.Received, held, "gocap retry", operator.WaitHeld)
