@@ -164,6 +164,7 @@ func TestDBResolverWithASourceThatNamesNoDatabase(t *testing.T) {
 func TestDBResolverTransactionNeedsNoConnectionOfASource(t *testing.T) {
 	t.Parallel()
 	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
 		dsn := harness.NewDSN(t, kind)
 		s := siteWithSources(t, kind, dsn, dsn)
 		source, err := s.store.DB().Clauses(dbresolver.Write).DB()

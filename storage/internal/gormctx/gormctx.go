@@ -29,7 +29,7 @@ func KeepOnHandle(db *gorm.DB) error {
 	k := keeper{root: db, sources: &sourceCheck{}}
 	wrapped, err := k.register()
 	if wrapped && err == nil {
-		k.matchSources()
+		k.matchSources(db.Statement.Context)
 	}
 	return err
 }
