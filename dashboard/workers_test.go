@@ -54,6 +54,26 @@ func TestTheWorkersFormShowsTheReportedLimits(t *testing.T) {
 	})
 }
 
+func TestARowShowsThatAnInstanceRunsFewerWorkersThanTheChangeAsks(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		sub := operator.Subscription{Group: "g", Name: "s", Concurrency: 2}
+		report := func(workers int) {
+			state := operator.SubscriptionState{SubscriptionID: sub.ID(), Workers: workers, MaxWorkers: 6}
+			value, err := json.Marshal(operator.Instance{BySubscription: true, Subscriptions: []operator.Subscription{sub}, States: []operator.SubscriptionState{state}})
+			must(s.T, err)
+			must(s.T, s.store.PutEntry(s.Context(), storage.Entry{Kind: "instance", Name: "small pool", Value: value}, time.Hour))
+		}
+		report(6)
+		apply := s.find(s.get("confirm?action=set-workers&group=g&subscriber=s"), "apply?")
+		s.open("POST", apply+"&workers=16", "16 (the program sets 2)", "only 6 can run")
+
+		report(4)
+		s.open("POST", apply+"&workers=4", "4 (the program sets 2)", "applied on 1 of 1")
+		s.wantAbsent("subscriptions", "can run")
+	})
+}
+
 func TestARowShowsAHangingCallAndTheNextRetry(t *testing.T) {
 	t.Parallel()
 	hang := func(context.Context, order) error {

@@ -52,25 +52,49 @@ func TestStatsTellDueRetriesFromLaterOnes(t *testing.T) {
 			fail := func(context.Context, string) error { return errors.New("the partner is down") }
 			s := startService(t, kind, newQueue(), harness.Subscribe("placed", fail, subscribe.FailedRetryCount(50),
 				subscribe.RetryBackoff(func(int) time.Duration { return 2 * time.Hour })))
-			figures := func() operator.SubscriptionStats {
-				type stats struct{ Subscriptions []operator.SubscriptionStats }
-				return decode[stats](s.run(0, "stats --subscriptions --json")).Subscriptions[0]
-			}
 			first := s.publish("placed", "1")
 			s.publish("placed", "2")
 			s.publish("placed", "3")
-			testwait.Eventually(t, "all messages wait for a retry", func() bool { return figures().NotDue == 3 })
+			testwait.Eventually(t, "all messages wait for a retry", func() bool { return s.firstSubscription().NotDue == 3 })
 			s.run(0, "pause g --subscriber placed")
 			s.bus.Wake()
 			s.waitFor("instances", "g placed true")
 			s.run(0, "run-now", first)
-			testwait.Eventually(t, "one retry is overdue", func() bool { return figures().Overdue > 0 })
-			if f := figures(); f.Backlog.Count != 3 || f.NotDue != 2 || time.Until(f.NextRetry).Round(time.Hour) != 2*time.Hour {
+			testwait.Eventually(t, "one retry is overdue", func() bool { return s.firstSubscription().Overdue > 0 })
+			if f := s.firstSubscription(); f.Backlog.Count != 3 || f.NotDue != 2 || time.Until(f.NextRetry).Round(time.Hour) != 2*time.Hour {
 				t.Errorf("%d of %s messages wait until %s", f.NotDue, f.Backlog, f.NextRetry)
 			}
 			s.run(0, "stats --subscriptions").has("NEXT RETRY")
 		})
 	}
+}
+
+func TestStatsCountSnoozedMessagesAsNotDue(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"sqlite", "postgres", "mariadb", "mongodb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			snooze := func(context.Context, string) error { return subscribe.Snooze(2 * time.Hour) }
+			s := startService(t, kind, newQueue(), harness.Subscribe("placed", snooze))
+			s.publish("placed", "1")
+			s.publish("placed", "2")
+			testwait.Eventually(t, "both messages are snoozed", func() bool { return s.firstSubscription().NotDue == 2 })
+			s.run(0, "pause g --subscriber placed")
+			s.bus.Wake()
+			s.waitFor("instances", "g placed true")
+			s.publish("placed", "3")
+			testwait.Eventually(t, "the third message is stored", func() bool { return s.firstSubscription().Backlog.Count == 3 })
+			if f := s.firstSubscription(); f.NotDue != 2 || !f.NextRetry.IsZero() {
+				t.Errorf("%d of %s messages are not due, with a retry at %s; want 2 and no retry", f.NotDue, f.Backlog, f.NextRetry)
+			}
+		})
+	}
+}
+
+// firstSubscription returns the first row of gocap stats --subscriptions.
+func (s shell) firstSubscription() operator.SubscriptionStats {
+	type stats struct{ Subscriptions []operator.SubscriptionStats }
+	return decode[stats](s.run(0, "stats --subscriptions --json")).Subscriptions[0]
 }
 
 func TestTransactionalWorkersAreNotRaisedBeyondThePool(t *testing.T) {
