@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -24,6 +25,9 @@ type member struct {
 	number int64
 
 	tenants tenantpoll.Poller
+	// interrupted is what a failed takeover has learned about locks. The next takeover goes on from
+	// there, because it would otherwise time out on the same locked messages.
+	interrupted atomic.Pointer[lockWait]
 }
 
 var (

@@ -2,6 +2,7 @@ package mongodb
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
@@ -14,7 +15,10 @@ const takePatience = time.Second
 
 // lockWait lets a takeover wait for open transactions only once. With a wait for each page of
 // locked messages, its poll could time out before it reached the messages behind them.
-type lockWait struct{ timedOut bool }
+type lockWait struct {
+	timedOut bool
+	locked   map[storage.ID]bool // found locked, so not tried again
+}
 
 // update tries a plain update first, which is cheaper than skippingLocked.
 func (w *lockWait) update(ctx context.Context, ids []storage.ID, update func(context.Context, []storage.ID) error) error {
@@ -25,8 +29,19 @@ func (w *lockWait) update(ctx context.Context, ids []storage.ID, update func(con
 			return err
 		}
 		w.timedOut = true
+		w.locked = map[storage.ID]bool{}
 	}
-	return skippingLocked(ctx, ids, update)
+	untried := slices.DeleteFunc(slices.Clone(ids), func(id storage.ID) bool { return w.locked[id] })
+	if len(untried) == 0 {
+		return nil
+	}
+	return skippingLocked(ctx, untried, func(ctx context.Context, ids []storage.ID) error {
+		err := update(ctx, ids)
+		if len(ids) == 1 && hasCode(err, codeWriteConflict) {
+			w.locked[ids[0]] = true
+		}
+		return err
+	})
 }
 
 // skippingLocked updates the messages that no open transaction holds, such as that of a killed

@@ -1,6 +1,7 @@
 package mongodb
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -28,7 +29,12 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 				return nil, err
 			}
 		}
-		return m.takeByLane(ctx, q)
+		wait := cmp.Or(m.interrupted.Swap(nil), new(lockWait))
+		taken, err := m.takeByLane(ctx, q, wait)
+		if err != nil {
+			m.interrupted.Store(wait)
+		}
+		return taken, err
 	})
 }
 
@@ -44,7 +50,7 @@ func (m *member) takeByID(ctx context.Context, ids []storage.ID) ([]*storage.Rec
 	return m.take(ctx, r, slices.DeleteFunc(docs, func(d *message) bool { return r.lives(d.Owner) }), exists(), new(lockWait))
 }
 
-func (m *member) takeByLane(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
+func (m *member) takeByLane(ctx context.Context, q storage.Query, wait *lockWait) ([]*storage.Record, error) {
 	heads, err := aggregate[message](ctx, m.box.Collection, indexQueue, queueHeads(m.in.Version))
 	if err != nil {
 		return nil, err
@@ -71,13 +77,12 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query) ([]*storage.Re
 		}
 	}
 	var taken []*storage.Record
-	var wait lockWait
 	for round := 0; round < takeover.Rounds && len(q.Lanes) > 0; round++ {
 		found, docs, err := m.candidates(ctx, q, orphans, by)
 		if err != nil {
 			return nil, err
 		}
-		recs, err := m.take(ctx, r, docs, bson.M{"$lte": by}, &wait)
+		recs, err := m.take(ctx, r, docs, bson.M{"$lte": by}, wait)
 		if err != nil {
 			return nil, err
 		}
