@@ -7,8 +7,11 @@ import (
 	"errors"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	gormsqlite "github.com/libtnb/sqlite"
 	gormmysql "gorm.io/driver/mysql"
 	gormpostgres "gorm.io/driver/postgres"
@@ -146,6 +149,54 @@ func TestDBResolverWithAStoreThatSearchesAFurtherSchema(t *testing.T) {
 			harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM public.items"), []string{"1"})
 		})
 	}
+}
+
+func TestDBResolverWithASourceWhoseSchemaIsCreatedLater(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"app", "app,public"} {
+		dsn := harness.NewPostgres(t)
+		s := siteWithSources(t, "postgres", dsn, harness.WithSetting(t, dsn, "search_path", path))
+		harness.ExecPostgres(t, dsn, "CREATE SCHEMA app; CREATE TABLE app.items (n integer PRIMARY KEY)")
+		err := s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) })
+		s.refused(path, err, "another database")
+	}
+}
+
+func TestDBResolverWithASourceThatHidesATableOfItsOwn(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA cap; CREATE SCHEMA app; CREATE TABLE app.items (n integer PRIMARY KEY);"+
+		"CREATE TABLE app.schema_migrations (); CREATE TABLE public.schema_migrations ()")
+	store := harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "search_path", "cap,app,public"), 10)
+	s := siteOnSources(t, "postgres", store, harness.WithSetting(t, dsn, "search_path", "app,public"))
+	harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) }))
+	harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM app.items"), []string{"1"})
+}
+
+func TestDBResolverWithASourceThatIsDownAtFirst(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA cap; CREATE TABLE items (n integer PRIMARY KEY)")
+	cfg, err := pgx.ParseConfig(dsn)
+	harness.Must(t, err)
+	var down atomic.Bool
+	source := stdlib.OpenDB(*cfg, stdlib.OptionBeforeConnect(func(context.Context, *pgx.ConnConfig) error {
+		if down.Load() {
+			return errPlanned
+		}
+		return nil
+	}))
+	t.Cleanup(func() { harness.Must(t, source.Close()) })
+	source.SetMaxIdleConns(0)
+	s := &site{T: t, kind: "postgres", store: harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "search_path", "cap,public"), 10)}
+	sources := []gorm.Dialector{gormpostgres.New(gormpostgres.Config{Conn: source})}
+	harness.Must(t, s.store.DB().Use(dbresolver.Register(dbresolver.Config{Sources: sources})))
+	down.Store(true)
+	s.gorm = s.store.ContextDB()
+	down.Store(false)
+	s.start()
+	harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) }))
+	harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM items"), []string{"1"})
 }
 
 func TestDBResolverWithASourceThatNamesNoDatabase(t *testing.T) {
