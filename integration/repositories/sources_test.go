@@ -233,6 +233,23 @@ func TestDBResolverTransactionNeedsNoConnectionOfASource(t *testing.T) {
 	})
 }
 
+func TestDBResolverNeedsNoConnectionOfASourceThatSearchesAFurtherSchema(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA extensions")
+	s := siteWithSources(t, "postgres", dsn, harness.WithSetting(t, dsn, "search_path", "public,extensions"))
+	source, err := s.store.DB().Clauses(dbresolver.Write).DB()
+	harness.Must(t, err)
+	source.SetMaxOpenConns(1)
+	taken, err := source.Conn(t.Context())
+	harness.Must(t, err)
+	limited, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
+	defer cancel()
+	err = s.bus.JoinTx(limited, func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) })
+	harness.Must(t, errors.Join(err, taken.Close()))
+	s.expect("a write", "", 1)
+}
+
 func TestDBResolverInATenantsSchema(t *testing.T) {
 	t.Parallel()
 	dsn := harness.NewPostgres(t)
