@@ -26,8 +26,9 @@ type member struct {
 
 	tenants tenantpoll.Poller
 	// interrupted is what a failed takeover has learned about locks. The next takeover goes on from
-	// there, because it would otherwise time out on the same locked messages.
-	interrupted atomic.Pointer[lockWait]
+	// there, because it would otherwise time out on the same locked messages. Polls for stale messages
+	// have their own, because they run between the others.
+	interrupted, interruptedStale atomic.Pointer[lockWait]
 }
 
 var (

@@ -84,6 +84,8 @@ func TestTakeOversThatTimeOutGetPastLockedMessages(t *testing.T) {
 			must(t, err)
 		}
 		cancel()
+		_, err = next.TakeOver(t.Context(), storage.Query{Lanes: lanes(), Stale: time.Hour}) // finds nothing
+		must(t, err)
 	}
 	if len(taken) != 1 || taken[0].ID != recs[locked].ID {
 		t.Fatalf("took %v, want only the message behind the locked ones", taken)

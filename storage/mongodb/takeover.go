@@ -29,10 +29,14 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 				return nil, err
 			}
 		}
-		wait := cmp.Or(m.interrupted.Swap(nil), new(lockWait))
+		interrupted := &m.interrupted
+		if q.Stale > 0 {
+			interrupted = &m.interruptedStale
+		}
+		wait := cmp.Or(interrupted.Swap(nil), new(lockWait))
 		taken, err := m.takeByLane(ctx, q, wait)
 		if err != nil {
-			m.interrupted.Store(wait)
+			interrupted.Store(wait)
 		}
 		return taken, err
 	})
