@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"database/sql"
 	"errors"
+	"fmt"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -27,6 +28,9 @@ import (
 // dialectorOf opens another pool on a database.
 func dialectorOf(t *testing.T, kind, dsn string) gorm.Dialector {
 	t.Helper()
+	if kind == "sqlite" { // it must wait while the bus writes
+		dsn = fmt.Sprintf("file:%s?_txlock=immediate&_pragma=busy_timeout(%d)", dsn, harness.BusyTimeout.Milliseconds())
+	}
 	pool, err := sql.Open(map[string]string{"postgres": "pgx", "mariadb": "mysql", "sqlite": "sqlite"}[kind], dsn)
 	harness.Must(t, err)
 	t.Cleanup(func() { harness.Must(t, pool.Close()) })
@@ -146,6 +150,33 @@ func TestDBResolverWithAStoreThatSearchesAFurtherSchema(t *testing.T) {
 				return
 			}
 			harness.Must(t, err)
+			harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM public.items"), []string{"1"})
+		})
+	}
+}
+
+func TestDBResolverWithAStoreThatSearchesOnlyItsOwnSchema(t *testing.T) {
+	t.Parallel()
+	for name, hidden := range map[string]bool{"the store has no such table": false, "the store has such a table": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dsn := harness.NewPostgres(t)
+			harness.ExecPostgres(t, dsn, "CREATE SCHEMA cap; CREATE TABLE items (n integer PRIMARY KEY)")
+			if hidden {
+				harness.ExecPostgres(t, dsn, "CREATE TABLE cap.items (n integer PRIMARY KEY)")
+			}
+			s := siteOnSources(t, "postgres", harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "search_path", "cap"), 10), dsn)
+			create := func(table string) error {
+				return s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx).Table(table)) })
+			}
+			if hidden {
+				s.refused("a write", create("items"), "another database")
+				return
+			}
+			if create("items") == nil {
+				t.Error("a write without the schema has found a table")
+			}
+			harness.Must(t, create("public.items"))
 			harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM public.items"), []string{"1"})
 		})
 	}
