@@ -30,7 +30,7 @@ func TestEveryReasonHasASentenceAndALink(t *testing.T) {
 		"v1 has its subscription":       {Kind: operator.WaitNoInstance},
 		"had no subscriber":             {Kind: operator.WaitUnroutable, Report: report},
 		"broker became unavailable":     {Kind: operator.WaitBrokerDown, Report: report},
-		"did not accept it":             {Kind: operator.WaitBrokerBusy},
+		"has not confirmed it":          {Kind: operator.WaitBrokerBusy},
 		"12,000 · drains in about 3 h":  {Kind: operator.WaitWorker, Backlog: operator.Amount{Count: 12000}, DrainTime: 3 * time.Hour},
 		"running or waits for a worker": {Kind: operator.WaitWorker, MayBeRunning: true},
 		"no cause of a delay":           {Kind: operator.WaitDue},

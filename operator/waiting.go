@@ -27,7 +27,7 @@ const (
 	WaitNoInstance         WaitKind = "no-instance"         // none has its version and its subscription
 	WaitUnroutable         WaitKind = "unroutable"          // its topic has no subscriber: Report
 	WaitBrokerDown         WaitKind = "broker-down"         // Report, Since, Error
-	WaitBrokerBusy         WaitKind = "broker-busy"         // the last send was not accepted: Until
+	WaitBrokerBusy         WaitKind = "broker-busy"         // the last send was not confirmed: Until
 	WaitWorker             WaitKind = "worker"              // or a limit: MayBeRunning, Backlog, DrainTime
 	WaitDue                WaitKind = "due"                 // no cause is known: the fields of WaitWorker
 )

@@ -122,7 +122,7 @@ func (s stuckService) checkOutbox() {
 	unroutable := s.publish("nobody", "1", cap.WithKey("u"))
 	s.wantReasons(operator.Published, unroutable, "had no subscriber", operator.WaitRetry, operator.WaitUnroutable)
 	s.wantReasons(operator.Published, s.publish("retry", "2", cap.WithKey("u")), "nobody "+unroutable, operator.WaitKey)
-	s.wantReasons(operator.Published, s.publish("full", "1"), "did not accept it", operator.WaitBrokerBusy)
+	s.wantReasons(operator.Published, s.publish("full", "1"), "has not confirmed it", operator.WaitBrokerBusy)
 	s.wantReasons(operator.Published, s.publish("down", "1"), "Why it has not finished", operator.WaitBrokerDown)
 	harness.Stop(s.t, s.bus)
 	s.wantReasons(operator.Published, delayed, "No running instance sends", operator.WaitDelay, operator.WaitNoInstance)

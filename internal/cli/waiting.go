@@ -95,7 +95,7 @@ func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy st
 	case operator.WaitBrokerDown:
 		return "The broker has been unavailable since " + formatTime(r.Since), "doctor"
 	case operator.WaitBrokerBusy:
-		return "The broker did not accept it, for example because a queue is full; it is sent again at " + formatTime(r.Until), "doctor"
+		return "The broker has not confirmed it, for example because a queue is full; it is sent again at " + formatTime(r.Until), "doctor"
 	case operator.WaitWorker:
 		return "It is due, and needs only a worker and the permit of any limit; 'gocap workers' changes the workers", "stats --subscriptions"
 	default:
