@@ -17,7 +17,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format9"
+	"github.com/capbus/gocap/integration/upgrade/service/format10"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 )
@@ -39,6 +39,7 @@ func releases() []release {
 		{"0.7.0", "1dfdce15e7719d07c99692bd3133da6d1e62f8c6", 7},
 		{"0.8.0", "839fb5f3d33f98bb41eff29e288e1723532cd7ac", 8},
 		{"0.9.0", "a771c43b0b585590525affeabbd4a65a5ec0eb56", 9},
+		{"0.10.0", "a31c80f3d2ffacaac0b7d2833e6075c83e5806dc", 10},
 	}
 }
 
@@ -54,7 +55,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		harness.Main(m, nil, rocketnode.Stop)
-	} else if err := service.Run(context.Background(), &observedFeatures{Features: format9.New()}); err != nil {
+	} else if err := service.Run(context.Background(), &observedFeatures{Features: format10.New()}); err != nil {
 		log.Fatal(err)
 	}
 }

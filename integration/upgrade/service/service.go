@@ -1,6 +1,6 @@
 // Package service is the application of the upgrade tests. It is compiled against each
-// release and the working tree, so it may use only the public API of 0.1.0. Packages
-// format2 to format8 add what later releases introduced.
+// release and the working tree, so it may use only the public API of 0.1.0. The packages
+// from format2 on add what later releases introduced.
 package service
 
 import (
@@ -60,6 +60,9 @@ type Config struct {
 
 	// This needs format 8.
 	LatestOnly bool // in the keyed group
+
+	// This needs format 10.
+	Unreliable bool // the command "lose broker" stops sending
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
