@@ -95,6 +95,8 @@ func TestUpgrade(t *testing.T) {
 				if r.format == 9 { // later releases apply the change
 					run(database+"/changed workers", 9, deployOn(database), testChangedWorkers)
 				}
+				bothWays(database+"/stored workers", 10, deployOn(database), testStoredWorkers)
+				run(database+"/workers rollout", 10, deployOn(database), testWorkersRollout)
 			}
 			run("postgres/encryption rollout", 4, deployOn("postgres"), testEncryptionRollout)
 			if r.format < 5 {
