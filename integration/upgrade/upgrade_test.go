@@ -97,6 +97,7 @@ func TestUpgrade(t *testing.T) {
 				}
 				bothWays(database+"/stored workers", 10, deployOn(database), testStoredWorkers)
 				run(database+"/workers rollout", 10, deployOn(database), testWorkersRollout)
+				bothWays(database+"/reported obstacles", 10, deployOn(database), testReportedObstacles)
 			}
 			run("postgres/encryption rollout", 4, deployOn("postgres"), testEncryptionRollout)
 			if r.format < 5 {
