@@ -105,3 +105,16 @@ services:
     environment:
       SETTINGS: ${GOCAP_SETTINGS:-}
     command: ["sh", "-c", "echo \"$$SETTINGS\" >/tmp/pgbouncer.ini && exec pgbouncer /tmp/pgbouncer.ini"]
+
+  # It uses the machine's network for the same reason.
+  pgpool:
+    build:
+      dockerfile_inline: |
+        FROM debian:bookworm-slim
+        RUN apt-get update && apt-get install -y --no-install-recommends pgpool2
+        USER nobody
+        WORKDIR /tmp
+    network_mode: host
+    environment:
+      SETTINGS: ${GOCAP_SETTINGS:-}
+    command: ["sh", "-c", "echo \"$$SETTINGS\" >pgpool.conf && touch pcp.conf && exec pgpool -n -f pgpool.conf -F pcp.conf"]

@@ -41,7 +41,7 @@ func (k Kind) Production() Kind {
 
 // Kinds lists all sorts of servers that tests need.
 func Kinds() []Kind {
-	return []Kind{postgres(), mariaDB(), rabbitMQ(), redis(), nats(), kafka(), mongoDB(), moto(), pgBouncer()}
+	return []Kind{postgres(), mariaDB(), rabbitMQ(), redis(), nats(), kafka(), mongoDB(), moto(), pgBouncer(), pgpool()}
 }
 
 // Postgres is the address of the PostgreSQL server of the tests, as a URL. Its

@@ -40,7 +40,7 @@ type node interface {
 type own struct {
 	dir      string
 	port     int
-	target   string   // the PostgreSQL behind a PgBouncer, the primary of a standby, or the config server of a mongos
+	target   string   // the PostgreSQL behind a PgBouncer or Pgpool-II, the primary of a standby, or the config server of a mongos
 	settings []string // name=value
 	watch    bool     // end it with this process, however that ends
 
@@ -113,6 +113,13 @@ func StartKafka(tb testing.TB, settings ...string) *Server {
 func StartPgBouncer(tb testing.TB, target string, settings ...string) *Server {
 	tb.Helper()
 	return startForTest(tb, pgBouncer(), own{target: target, settings: settings})
+}
+
+// StartPgpool runs a Pgpool-II for one test, in streaming replication mode without read splitting. Target is the
+// DSN of its only PostgreSQL server, which must need no password. Settings are lines of pgpool.conf.
+func StartPgpool(tb testing.TB, target string, settings ...string) *Server {
+	tb.Helper()
+	return startForTest(tb, pgpool(), own{target: target, settings: settings})
 }
 
 func startForTest(tb testing.TB, k Kind, o own) *Server {

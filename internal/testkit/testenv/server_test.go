@@ -61,6 +61,14 @@ func TestOwnPgBouncer(t *testing.T) {
 	livesOn(t, func(tb testing.TB) *Server { tb.Helper(); return StartPgBouncer(tb, Postgres(tb), "pool_mode=session") })
 }
 
+func TestOwnPgpool(t *testing.T) {
+	t.Parallel()
+	livesOn(t, func(tb testing.TB) *Server {
+		tb.Helper()
+		return StartPgpool(tb, StartPostgres(tb).DSN, "num_init_children = 4")
+	})
+}
+
 func livesOn(t *testing.T, start start) {
 	t.Helper()
 	Full(t)

@@ -25,7 +25,7 @@ func probe(ctx context.Context, kind, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	switch kind {
-	case "PostgreSQL", "PgBouncer":
+	case "PostgreSQL", "PgBouncer", "Pgpool-II":
 		return probePostgres(ctx, address)
 	case "MariaDB", "MySQL":
 		return probeMySQL(ctx, address)
