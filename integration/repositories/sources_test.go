@@ -208,7 +208,27 @@ func TestDBResolverWithASourceThatIsDownAtFirst(t *testing.T) {
 	t.Parallel()
 	dsn := harness.NewPostgres(t)
 	harness.ExecPostgres(t, dsn, "CREATE SCHEMA cap; CREATE TABLE items (n integer PRIMARY KEY)")
-	cfg, err := pgx.ParseConfig(dsn)
+	s := siteWithALateSource(t, harness.WithSetting(t, dsn, "search_path", "cap,public"), dsn)
+	harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) }))
+	harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM items"), []string{"1"})
+}
+
+func TestDBResolverWithASourceThatIsFirstComparedInATenantsSchema(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA acme; CREATE TABLE acme.items (n integer PRIMARY KEY); CREATE TABLE items (n integer PRIMARY KEY)")
+	s := siteWithALateSource(t, dsn, dsn)
+	harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
+		_, err := s.sql.ExecContext(ctx, "SELECT set_config('search_path', 'acme, public', true)")
+		return errors.Join(err, creating(1)(s.gorm.WithContext(ctx)))
+	}))
+	harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM acme.items"), []string{"1"})
+}
+
+// siteWithALateSource returns a started site whose source was down during the first call of ContextDB.
+func siteWithALateSource(t *testing.T, storeDSN, sourceDSN string) *site {
+	t.Helper()
+	cfg, err := pgx.ParseConfig(sourceDSN)
 	harness.Must(t, err)
 	var down atomic.Bool
 	source := stdlib.OpenDB(*cfg, stdlib.OptionBeforeConnect(func(context.Context, *pgx.ConnConfig) error {
@@ -219,15 +239,15 @@ func TestDBResolverWithASourceThatIsDownAtFirst(t *testing.T) {
 	}))
 	t.Cleanup(func() { harness.Must(t, source.Close()) })
 	source.SetMaxIdleConns(0)
-	s := &site{T: t, kind: "postgres", store: harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "search_path", "cap,public"), 10)}
+	s := &site{T: t, kind: "postgres", store: harness.OpenStore(t, "postgres", storeDSN, 10)}
 	sources := []gorm.Dialector{gormpostgres.New(gormpostgres.Config{Conn: source})}
 	harness.Must(t, s.store.DB().Use(dbresolver.Register(dbresolver.Config{Sources: sources})))
 	down.Store(true)
 	s.gorm = s.store.ContextDB()
 	down.Store(false)
+	s.sql = s.store.ContextSQLDB()
 	s.start()
-	harness.Must(t, s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) }))
-	harness.SameElements(t, harness.Strings(t, s.gorm, "SELECT n FROM items"), []string{"1"})
+	return s
 }
 
 func TestDBResolverWithASourceThatNamesNoDatabase(t *testing.T) {
@@ -290,4 +310,11 @@ func TestDBResolverInATenantsSchema(t *testing.T) {
 		_, err := s.sql.ExecContext(ctx, "SELECT set_config('search_path', 'acme, public', true)")
 		return errors.Join(err, creating(1)(s.gorm.WithContext(ctx)))
 	}, 1)
+}
+
+func TestDBResolverWithASourceWhoseFurtherSchemaIsMissing(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	s := siteWithSources(t, "postgres", dsn, harness.WithSetting(t, dsn, "search_path", "public,extensions"))
+	s.commits("a write", func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
 }
