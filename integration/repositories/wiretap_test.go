@@ -2,6 +2,8 @@ package repositories
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"net"
 	"net/url"
 	"slices"
@@ -13,7 +15,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -25,6 +26,8 @@ import (
 
 // wiretap observes the PostgreSQL connections of a site, and can break them.
 type wiretap struct {
+	t *testing.T
+
 	onBegin     atomic.Pointer[func(*tappedConn)] // called once, before the next BEGIN of a handler of the topic "serializable"
 	onStatement atomic.Pointer[func(text string)] // called for each statement that the server logs
 
@@ -34,28 +37,27 @@ type wiretap struct {
 }
 
 // openTapped opens the store for a kind that consists of "tapped", a query mode of pgx, and options. The mode
-// "prepared" is gorm's PrepareStmt, and "pgx" is pgxstore. The options are "pooled", "logged" and "unpipelined".
-func openTapped(t *testing.T, kind string, tap *wiretap) *gormstore.Store {
+// "prepared" is gorm's PrepareStmt, and "pgx" is pgxstore. The options "pgbouncer" and "pgpool" add a proxy,
+// "pipelined" and "unpipelined" change Config.Pipelining, and "logged" makes the server report its statements.
+func openTapped(t *testing.T, kind string, tap *wiretap, changes ...func(*postgres.Config)) *gormstore.Store {
 	t.Helper()
 	words := strings.Fields(kind)
-	dsn := harness.NewPostgres(t)
-	if slices.Contains(words, "pooled") {
-		u, err := url.Parse(dsn)
-		harness.Must(t, err)
-		u.Host = testenv.StartPgBouncer(t, dsn).Addr
-		dsn = u.String()
-	}
-	if slices.Contains(words, "logged") {
-		dsn = harness.WithSetting(t, dsn, "options", "-c log_statement=all -c client_min_messages=log -c log_min_messages=fatal -c deadlock_timeout=10")
-	}
+	dsn := newTappedDSN(t, words)
+	tap.t = t
 	cfg := postgres.Config{MaxConns: 8, GORM: harness.QuietGORM(), BeforeConnect: func(_ context.Context, c *pgx.ConnConfig) error {
 		c.AfterNetConnect = tap.wrap
 		c.OnNotice = tap.newLogReader()
-		if slices.Contains(words, "unpipelined") {
-			c.BuildFrontend = pgproto3.NewFrontend
-		}
 		return nil
 	}}
+	switch {
+	case slices.Contains(words, "pipelined"):
+		cfg.Pipelining = postgres.PipeliningBehindPooler
+	case slices.Contains(words, "unpipelined"):
+		cfg.Pipelining = postgres.PipeliningOff
+	}
+	for _, change := range changes {
+		change(&cfg)
+	}
 	switch mode := words[1]; mode {
 	case "pgx":
 		return openTappedPgx(t, dsn, tap)
@@ -67,6 +69,28 @@ func openTapped(t *testing.T, kind string, tap *wiretap) *gormstore.Store {
 	store, err := postgres.Open(dsn, cfg)
 	harness.Must(t, err)
 	return store
+}
+
+// newTappedDSN returns an empty database for the options of openTapped.
+func newTappedDSN(t *testing.T, options []string) string {
+	t.Helper()
+	var dsn string
+	if slices.Contains(options, "pgpool") {
+		server := testenv.StartPostgres(t, "fsync=off") // the shared one may need a password
+		dsn = harness.WithSetting(t, testenv.StartPgpool(t, server.DSN).DSN, "connect_timeout", "60")
+	} else {
+		dsn = harness.NewPostgres(t)
+	}
+	if slices.Contains(options, "pgbouncer") {
+		u, err := url.Parse(dsn)
+		harness.Must(t, err)
+		u.Host = testenv.StartPgBouncer(t, dsn).Addr
+		dsn = u.String()
+	}
+	if slices.Contains(options, "logged") {
+		dsn = harness.WithSetting(t, dsn, "options", "-c log_statement=all -c client_min_messages=log -c log_min_messages=fatal -c deadlock_timeout=10")
+	}
+	return dsn
 }
 
 func openTappedPgx(t *testing.T, dsn string, tap *wiretap) *gormstore.Store {
@@ -135,6 +159,8 @@ type tappedConn struct {
 	tap    *wiretap
 	silent atomic.Bool  // writes are discarded
 	stall  atomic.Int64 // the duration by which the next read is delayed
+
+	unsynced bool // a message of the extended protocol has been written since the last Sync
 }
 
 func (c *tappedConn) Read(p []byte) (int, error) {
@@ -153,8 +179,33 @@ func (c *tappedConn) Write(p []byte) (int, error) {
 			(*f)(c)
 		}
 	}
+	if c.hasQueryBeforeSync(p) {
+		c.tap.t.Errorf("Pgpool-II would end the session, because a simple query arrives before a Sync: %q", p)
+		return 0, errors.Join(net.ErrClosed, c.Close())
+	}
 	if c.silent.Load() {
 		return len(p), nil
 	}
 	return c.Conn.Write(p)
+}
+
+// hasQueryBeforeSync models the check of Pgpool-II 4.6, which Debian's version lacks. The messages that open a
+// connection have no type, and begin with a zero.
+func (c *tappedConn) hasQueryBeforeSync(p []byte) bool {
+	const headerSize = 5
+	for len(p) >= headerSize && p[0] != 0 {
+		switch p[0] {
+		case 'P', 'B', 'D', 'E', 'C', 'H': // Parse, Bind, Describe, Execute, Close, Flush
+			c.unsynced = true
+		case 'S':
+			c.unsynced = false
+		case 'Q':
+			if c.unsynced {
+				return true
+			}
+		}
+		size := 1 + int(binary.BigEndian.Uint32(p[1:]))
+		p = p[min(size, len(p)):]
+	}
+	return false
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/capbus/gocap/internal/sqltx/driver/pgahead"
 )
 
 // inTx is an argument of statements that must be run in a transaction. The
@@ -13,10 +15,11 @@ type inTx struct{}
 var _ pgx.QueryRewriter = inTx{}
 
 // RewriteQuery leaves the statement as it is.
-func (inTx) RewriteQuery(_ context.Context, conn *pgx.Conn, sql string, args []any) (string, []any, error) {
+func (inTx) RewriteQuery(ctx context.Context, conn *pgx.Conn, sql string, args []any) (string, []any, error) {
 	if conn.PgConn().TxStatus() == 'I' { // idle
 		return "", nil, noTxError{}
 	}
+	pgahead.QueryRewrite(ctx, conn, sql)
 	return sql, args, nil
 }
 

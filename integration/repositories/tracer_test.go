@@ -1,0 +1,105 @@
+package repositories
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/multitracer"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/capbus/gocap/storage/postgres"
+)
+
+// echo is a way in which a tracer can ask the server to return a number.
+type echo func(ctx context.Context, conn *pgconn.PgConn, number string) *pgconn.Result
+
+func echoes() map[string]echo {
+	return map[string]echo{
+		"ExecParams": func(ctx context.Context, conn *pgconn.PgConn, number string) *pgconn.Result {
+			return conn.ExecParams(ctx, "SELECT $1::int", [][]byte{[]byte(number)}, nil, nil, nil).Read()
+		},
+		"ExecPrepared": func(ctx context.Context, conn *pgconn.PgConn, number string) *pgconn.Result {
+			const name = "echo"
+			if conn.CustomData()[name] == nil {
+				if _, err := conn.Prepare(ctx, name, "SELECT $1::int", nil); err != nil {
+					return &pgconn.Result{Err: err}
+				}
+				conn.CustomData()[name] = true
+			}
+			return conn.ExecPrepared(ctx, name, [][]byte{[]byte(number)}, nil, nil).Read()
+		},
+		"Exec": func(ctx context.Context, conn *pgconn.PgConn, number string) *pgconn.Result {
+			results, err := conn.Exec(ctx, "SELECT "+number).ReadAll()
+			if err != nil {
+				return &pgconn.Result{Err: err}
+			}
+			return results[0]
+		},
+	}
+}
+
+// echoingTracer runs a statement of its own before and after each one in a transaction, and checks its result.
+type echoingTracer struct {
+	t     *testing.T
+	echo  echo
+	calls atomic.Int64
+}
+
+func (e *echoingTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	e.check(ctx, conn.PgConn())
+	return ctx
+}
+
+func (e *echoingTracer) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, _ pgx.TraceQueryEndData) {
+	e.check(ctx, conn.PgConn())
+}
+
+func (e *echoingTracer) check(ctx context.Context, conn *pgconn.PgConn) {
+	if conn.TxStatus() != 'T' || conn.IsClosed() {
+		return
+	}
+	number := strconv.FormatInt(e.calls.Add(1), 10)
+	result := e.echo(context.WithoutCancel(ctx), conn, number)
+	if result.Err != nil || len(result.Rows) != 1 || string(result.Rows[0][0]) != number {
+		e.t.Errorf("the tracer has asked for %s, and got %q with the error %v", number, result.Rows, result.Err)
+	}
+}
+
+func TestTracerCanRunStatementsOfItsOwn(t *testing.T) {
+	t.Parallel()
+	installations := map[string]func(*postgres.Config, pgx.QueryTracer){
+		"Config.Tracer": func(cfg *postgres.Config, tracer pgx.QueryTracer) { cfg.Tracer = tracer },
+		"BeforeConnect": func(cfg *postgres.Config, tracer pgx.QueryTracer) {
+			tap := cfg.BeforeConnect
+			cfg.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+				c.Tracer = multitracer.New(c.Tracer, tracer)
+				return tap(ctx, c)
+			}
+		},
+	}
+	for place, install := range installations {
+		for call, echo := range echoes() {
+			t.Run(place+"/"+call, func(t *testing.T) {
+				t.Parallel()
+				tracer := &echoingTracer{t: t, echo: echo}
+				s := &site{T: t, kind: "tapped cache_statement"}
+				s.store = openTapped(t, s.kind, &s.tap, func(cfg *postgres.Config) { install(cfg, tracer) })
+				s.prepare()
+				s.start()
+				write := func(ctx context.Context) error {
+					return errors.Join(s.gorm.WithContext(ctx).Create(&item{1}).Error, s.read(ctx, 7), insert(ctx, s.sql, 2))
+				}
+				s.commits("in a retry", write, 1, 2)
+				s.handle("run", write)
+				s.expect("in the first attempt", "", 1, 2)
+				if tracer.calls.Load() == 0 {
+					t.Error("the tracer has run no statement")
+				}
+			})
+		}
+	}
+}
