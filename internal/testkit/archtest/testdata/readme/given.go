@@ -210,3 +210,6 @@ type chargeRepository interface {
 var charges chargeRepository
 
 func NewCharges(*gorm.DB) chargeRepository { return nil }
+
+// otelpgx stands for a package that the root module does not require. integration/telemetry tests the real one.
+var otelpgx struct{ NewTracer func() pgx.QueryTracer }
