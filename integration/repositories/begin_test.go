@@ -147,6 +147,16 @@ func (s *site) wantAttempt(name string, f func(ctx context.Context, tx *gorm.DB)
 	harness.Must(s.T, db.Exec("DELETE FROM cap_received").Error)
 }
 
+// delayBegin delays the reply to the next BEGIN. The channel is closed when that BEGIN is sent.
+func (s *site) delayBegin(stall time.Duration) <-chan struct{} {
+	sent := make(chan struct{})
+	s.tap.onBegin.Store(new(func(c *tappedConn) {
+		c.stall.Store(int64(stall))
+		close(sent)
+	}))
+	return sent
+}
+
 func TestAttemptCountsIfBeginIsConfirmedLate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -162,22 +172,15 @@ func TestAttemptCountsIfBeginIsConfirmedLate(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, "tapped cache_statement")
 			s.startOnly(subscribe.FailedRetryCount(c.attempts))
-			sent := make(chan struct{}, 1)
-			delay := func(conn *tappedConn) {
-				conn.stall.Store(int64(c.stall))
-				sent <- struct{}{}
-			}
-			s.tap.onBegin.Store(&delay)
+			s.delayBegin(c.stall)
 			s.wantAttempt("after a statement", func(_ context.Context, tx *gorm.DB) error {
 				if err := tx.Create(&item{1}).Error; err != nil {
 					t.Error(err)
 				}
 				return c.result
 			})
-			<-sent
-			s.tap.onBegin.Store(&delay)
+			sent := s.delayBegin(c.stall)
 			s.wantAttempt("before the reply to BEGIN", func(context.Context, *gorm.DB) error {
-				s.tap.onBegin.CompareAndSwap(nil, &delay) // a wrong second call must not hang
 				<-sent
 				return c.result
 			})
@@ -202,14 +205,19 @@ func TestAttemptCountsIfAnotherTransactionCannotBegin(t *testing.T) {
 		_ = c.Close()
 		s.tap.onBegin.Store(&breakEach)
 	}
-	s.wantAttempt("InTx", func(_ context.Context, tx *gorm.DB) error {
+	s.wantAttempt("InTx", func(ctx context.Context, _ *gorm.DB) error {
+		value, err := cap.TxFromContext(ctx) // unlike that of Handle, it has the context of its BEGIN
+		if err != nil {
+			return err
+		}
+		tx := value.(*gorm.DB)
 		if err := tx.Create(&item{1}).Error; err != nil {
 			t.Error(err)
 		}
 		s.tap.onBegin.Store(&breakEach)
 		defer s.tap.onBegin.Store(nil)
 		separate := cap.ContextWithTx(tx.Statement.Context, cap.NoTx)
-		err := s.bus.InTx(storage.ContextWithIsolation(separate, sql.LevelSerializable), func(ctx context.Context, _ cap.Tx) error {
+		err = s.bus.InTx(storage.ContextWithIsolation(separate, sql.LevelSerializable), func(ctx context.Context, _ cap.Tx) error {
 			return insert(ctx, s.sql, 2)
 		})
 		s.refused("InTx", err, "")
