@@ -312,9 +312,32 @@ func TestDBResolverInATenantsSchema(t *testing.T) {
 	}, 1)
 }
 
-func TestDBResolverWithASourceWhoseFurtherSchemaIsMissing(t *testing.T) {
+func TestDBResolverWithASourceThatNamesASchemaThatNeverExists(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"public,extensions", "legacy,public"} {
+		dsn := harness.NewPostgres(t)
+		s := siteWithSources(t, "postgres", dsn, harness.WithSetting(t, dsn, "search_path", path))
+		s.commits(path, func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
+	}
+}
+
+func TestDBResolverWithSchemasThatAreCreatedAfterContextDB(t *testing.T) {
 	t.Parallel()
 	dsn := harness.NewPostgres(t)
-	s := siteWithSources(t, "postgres", dsn, harness.WithSetting(t, dsn, "search_path", "public,extensions"))
+	s := siteWithSources(t, "postgres", harness.WithSetting(t, dsn, "search_path", "app,public"), harness.WithSetting(t, dsn, "search_path", "app,extensions,public"))
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA app; CREATE SCHEMA extensions")
 	s.commits("a write", func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
+}
+
+func TestDBResolverDoesNotRememberADifferenceInATenantsSchema(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	harness.ExecPostgres(t, dsn, "CREATE SCHEMA acme; CREATE TABLE acme.items (n integer PRIMARY KEY); CREATE TABLE items (n integer PRIMARY KEY)")
+	s := siteWithALateSource(t, dsn, harness.WithSetting(t, dsn, "search_path", "public"))
+	err := s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
+		_, err := s.sql.ExecContext(ctx, "SELECT set_config('search_path', 'acme, public', true)")
+		return errors.Join(err, creating(1)(s.gorm.WithContext(ctx)))
+	})
+	s.refused("with a tenant", err, "another database")
+	s.commits("without a tenant", func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
 }

@@ -93,7 +93,7 @@ func (k keeper) checkSource(db *gorm.DB, handle *sql.DB) error {
 	withoutTable := db.Session(&gorm.Session{NewDB: true, Initialized: true})
 	for range sourceDraws {
 		if sourceOf(withoutTable) == source {
-			return k.sources.compare(db.Statement.Context, db.Name(), handle, source)
+			return k.sources.compare(db.Statement.Context, db.Name(), handle, source, inTransaction)
 		}
 	}
 	return txsession.ErrForeign
