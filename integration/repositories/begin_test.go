@@ -188,6 +188,45 @@ func TestAttemptCountsIfBeginIsConfirmedLate(t *testing.T) {
 	}
 }
 
+// The handler's context ends while BEGIN is on its way, as when one goroutine's failure cancels another's write.
+func TestAttemptCountsIfAContextEndsBeforeBeginIsConfirmed(t *testing.T) {
+	t.Parallel()
+	write := func(tx *gorm.DB) error { return tx.Create(&item{1}).Error }
+	for name, c := range map[string]struct {
+		timesOut bool // otherwise the handler cancels the call
+		call     func(tx *gorm.DB) error
+	}{
+		"cancelled write":    {false, write},
+		"cancelled read":     {false, func(tx *gorm.DB) error { return tx.Find(&[]item{}).Error }},
+		"Timeout in a write": {true, write},
+		"Timeout without a statement": {true, func(tx *gorm.DB) error {
+			<-tx.Statement.Context.Done()
+			return nil
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const timeout = time.Second
+			s := newSite(t, "tapped cache_statement")
+			s.startOnly(subscribe.FailedRetryCount(1), subscribe.Timeout(timeout))
+			cancelled, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			s.tap.onBegin.Store(new(func(conn *tappedConn) {
+				conn.hold.Store(int64(timeout + timeout/2))
+				if !c.timesOut {
+					cancel()
+				}
+			}))
+			s.wantAttempt(name, func(ctx context.Context, tx *gorm.DB) error {
+				ctx, stop := context.WithCancel(ctx)
+				defer stop()
+				defer context.AfterFunc(cancelled, stop)()
+				return errors.Join(errPlanned, c.call(tx.WithContext(ctx)))
+			})
+		})
+	}
+}
+
 // pgx closes the connection after the refused commit, while BEGIN is still deferred.
 func TestAttemptCountsIfTheHandlerCommitsBeforeAnyStatement(t *testing.T) {
 	t.Parallel()

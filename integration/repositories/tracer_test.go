@@ -58,6 +58,13 @@ func (e *echoingTracer) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, _ pgx
 	e.check(ctx, conn.PgConn())
 }
 
+func (e *echoingTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, _ pgx.TracePrepareStartData) context.Context {
+	e.check(ctx, conn.PgConn())
+	return ctx
+}
+
+func (*echoingTracer) TracePrepareEnd(context.Context, *pgx.Conn, pgx.TracePrepareEndData) {}
+
 func (e *echoingTracer) check(ctx context.Context, conn *pgconn.PgConn) {
 	if conn.TxStatus() != 'T' || conn.IsClosed() {
 		return

@@ -158,12 +158,14 @@ type tappedConn struct {
 
 	tap    *wiretap
 	silent atomic.Bool  // writes are discarded
-	stall  atomic.Int64 // the duration by which the next read is delayed
+	stall  atomic.Int64 // the duration by which the result of the next read is delayed
+	hold   atomic.Int64 // the duration by which the start of the next read is delayed, so that a deadline can interrupt it
 
 	unsynced bool // a message of the extended protocol has been written since the last Sync
 }
 
 func (c *tappedConn) Read(p []byte) (int, error) {
+	time.Sleep(time.Duration(c.hold.Swap(0)))
 	n, err := c.Conn.Read(p)
 	time.Sleep(time.Duration(c.stall.Swap(0)))
 	return n, err
