@@ -341,3 +341,16 @@ func TestDBResolverDoesNotRememberADifferenceInATenantsSchema(t *testing.T) {
 	s.refused("with a tenant", err, "another database")
 	s.commits("without a tenant", func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
 }
+
+func TestDBResolverNeedsNoPrivilegeOnPgSettings(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewPostgres(t)
+	role := "role_" + strings.ToLower(rand.Text())
+	harness.ExecPostgres(t, dsn, "CREATE USER "+role+" PASSWORD 'secret'; GRANT ALL ON SCHEMA public TO "+role+"; REVOKE ALL ON pg_settings FROM PUBLIC")
+	t.Cleanup(func() { harness.ExecPostgres(t, dsn, "DROP OWNED BY "+role+"; DROP USER "+role) })
+	asRole, err := url.Parse(dsn)
+	harness.Must(t, err)
+	asRole.User = url.UserPassword(role, "secret")
+	s := siteWithSources(t, "postgres", asRole.String(), asRole.String())
+	s.commits("a write", func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
+}
