@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -211,12 +212,13 @@ func TestAttemptCountsIfAContextEndsBeforeBeginIsConfirmed(t *testing.T) {
 			s.startOnly(subscribe.FailedRetryCount(1), subscribe.Timeout(timeout))
 			cancelled, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			s.tap.onBegin.Store(new(func(conn *tappedConn) {
-				conn.hold.Store(int64(timeout + timeout/2))
+			delay := func() {
 				if !c.timesOut {
 					cancel()
 				}
-			}))
+				time.Sleep(timeout + timeout/2)
+			}
+			s.tap.onBegin.Store(new(func(conn *tappedConn) { conn.beforeRead.Store(&delay) }))
 			s.wantAttempt(name, func(ctx context.Context, tx *gorm.DB) error {
 				ctx, stop := context.WithCancel(ctx)
 				defer stop()
@@ -225,6 +227,32 @@ func TestAttemptCountsIfAContextEndsBeforeBeginIsConfirmed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Otherwise further handlers would get slots, and take the connections that are left for the bus and for requests.
+func TestTimedOutAttemptKeepsItsSlotWhileBeginIsOnItsWay(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "tapped cache_statement")
+	s.startOnly(subscribe.FailedRetryCount(1), subscribe.Timeout(time.Second))
+	contexts := make(chan context.Context, 1)
+	s.tap.onBegin.Store(new(func(c *tappedConn) {
+		c.beforeRead.Store(new(func() {
+			<-(<-contexts).Done()
+			time.Sleep(100 * time.Millisecond) // a wrong release needs a moment
+			if taken, _ := txlimit.Of(s.store).Counts(txlimit.Handler); taken != 1 {
+				t.Errorf("%d slots are taken", taken)
+			}
+		}))
+	}))
+	s.wantAttempt("timed out", func(ctx context.Context, _ *gorm.DB) error {
+		contexts <- ctx
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	testwait.Eventually(t, "the slot is free", func() bool {
+		taken, _ := txlimit.Of(s.store).Counts(txlimit.Handler)
+		return taken == 0
+	})
 }
 
 // pgx closes the connection after the refused commit, while BEGIN is still deferred.
@@ -256,6 +284,7 @@ func TestAttemptCountsIfAnotherTransactionCannotBegin(t *testing.T) {
 		s.tap.onBegin.Store(&breakEach)
 		defer s.tap.onBegin.Store(nil)
 		separate := cap.ContextWithTx(tx.Statement.Context, cap.NoTx)
+		//nolint:contextcheck // the transaction's context is the input
 		err = s.bus.InTx(storage.ContextWithIsolation(separate, sql.LevelSerializable), func(ctx context.Context, _ cap.Tx) error {
 			return insert(ctx, s.sql, 2)
 		})

@@ -2,6 +2,7 @@ package repositories
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"strconv"
 	"sync/atomic"
@@ -108,5 +109,46 @@ func TestTracerCanRunStatementsOfItsOwn(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// auditingTracer runs a transaction on another connection when a handler's begins, with the same context.
+type auditingTracer struct {
+	site    *site
+	audited atomic.Bool
+}
+
+func (a *auditingTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	if data.SQL == "begin isolation level serializable" && a.audited.CompareAndSwap(false, true) {
+		pool, err := a.site.store.DB().DB()
+		var tx *sql.Tx
+		if err == nil {
+			tx, err = pool.BeginTx(ctx, nil)
+		}
+		if err == nil {
+			_, err = tx.ExecContext(ctx, "INSERT INTO items VALUES ($1)", 2002)
+			err = errors.Join(err, tx.Rollback())
+		}
+		if err != nil {
+			a.site.Error(err)
+		}
+	}
+	return ctx
+}
+
+func (*auditingTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+// If both connections deferred BEGIN, they would record their results in the same place.
+func TestTracersOwnTransactionIsNotTakenForTheHandlers(t *testing.T) {
+	t.Parallel()
+	s := &site{T: t, kind: "tapped exec"}
+	tracer := &auditingTracer{site: s}
+	s.store = openTapped(t, s.kind, &s.tap, func(cfg *postgres.Config) { cfg.Tracer = tracer })
+	s.prepare()
+	s.start()
+	s.handle("serializable", func(ctx context.Context) error { return s.gorm.WithContext(ctx).Create(&item{1}).Error })
+	s.expect("a write", "", 1)
+	if !s.tap.sentTogether("2002") || s.tap.sentTogether("begin", "2002") {
+		t.Error("the tracer's transaction must send its BEGIN alone")
 	}
 }

@@ -159,13 +159,16 @@ type tappedConn struct {
 	tap    *wiretap
 	silent atomic.Bool  // writes are discarded
 	stall  atomic.Int64 // the duration by which the result of the next read is delayed
-	hold   atomic.Int64 // the duration by which the start of the next read is delayed, so that a deadline can interrupt it
+
+	beforeRead atomic.Pointer[func()] // called once, before the next read starts, so that a deadline can interrupt that
 
 	unsynced bool // a message of the extended protocol has been written since the last Sync
 }
 
 func (c *tappedConn) Read(p []byte) (int, error) {
-	time.Sleep(time.Duration(c.hold.Swap(0)))
+	if f := c.beforeRead.Swap(nil); f != nil {
+		(*f)()
+	}
 	n, err := c.Conn.Read(p)
 	time.Sleep(time.Duration(c.stall.Swap(0)))
 	return n, err
