@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/multitracer"
@@ -150,5 +151,37 @@ func TestTracersOwnTransactionIsNotTakenForTheHandlers(t *testing.T) {
 	s.expect("a write", "", 1)
 	if !s.tap.sentTogether("2002") || s.tap.sentTogether("begin", "2002") {
 		t.Error("the tracer's transaction must send its BEGIN alone")
+	}
+}
+
+// limitingTracer gives each statement a context that ends with it, as a tracer that sets timeouts does.
+type limitingTracer struct{}
+
+type cancelKey struct{}
+
+func (limitingTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	ctx, cancel := context.WithTimeout(ctx, time.Hour)
+	return context.WithValue(ctx, cancelKey{}, cancel)
+}
+
+func (limitingTracer) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryEndData) {
+	ctx.Value(cancelKey{}).(context.CancelFunc)()
+}
+
+func TestTracerCanEndTheContextOfEachStatement(t *testing.T) {
+	t.Parallel()
+	s := &site{T: t, kind: "tapped cache_statement"}
+	s.store = openTapped(t, s.kind, &s.tap, func(cfg *postgres.Config) { cfg.Tracer = limitingTracer{} })
+	s.prepare()
+	s.start()
+	s.delayBegin(50 * time.Millisecond)
+	var calls atomic.Int64
+	s.handle("serializable", func(ctx context.Context) error {
+		calls.Add(1)
+		return errors.Join(s.gorm.WithContext(ctx).Create(&item{1}).Error, s.read(ctx, 7))
+	})
+	s.expect("a write", "", 1)
+	if calls.Load() != 1 {
+		t.Errorf("%d calls", calls.Load())
 	}
 }
