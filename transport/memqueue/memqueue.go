@@ -92,6 +92,12 @@ func (q *Queue) Backlog(_ context.Context, src transport.Source) (int, error) {
 	return 0, nil
 }
 
+// String names the queue. Without it, package fmt would read the queue's state without its lock.
+func (q *Queue) String() string { return "memqueue" }
+
+// GoString is like String.
+func (q *Queue) GoString() string { return q.String() }
+
 // Traits implements transport.Transport. The destination is the same in every process,
 // so a restarted process does not conflict with its previous heartbeat.
 func (q *Queue) Traits() transport.Traits {
