@@ -74,7 +74,7 @@ type pipelineWatch struct {
 }
 
 func (c pipelineWatch) Write(p []byte) (int, error) {
-	if p[0] != 'Q' && bytes.HasSuffix(p, []byte("commit\x00")) {
+	if p[0] != 'Q' && bytes.Contains(p, []byte("commit\x00")) {
 		c.seen.Store(true)
 	}
 	return c.Conn.Write(p)
