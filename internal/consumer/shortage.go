@@ -71,7 +71,7 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 		received: rt.received.Load(), finished: from.finished + finished, workers: rt.workers(),
 	}
 	rt.shortage = now
-	if !sameWorkers || finished == 0 || lacksConnections || rt.isRestrained() {
+	if !sameWorkers || finished == 0 || lacksConnections || rt.isRestrained() || rt.conflicts.active() {
 		return
 	}
 	usage := float64(now.worked-from.worked) / float64(elapsed*time.Duration(rt.workers()))

@@ -36,6 +36,9 @@ func (c *Consumer) Warnings() []string {
 // ReviewCapacity warns of a lasting shortage of workers, connections or memory. One goroutine calls it
 // every few seconds.
 func (c *Consumer) ReviewCapacity(ctx context.Context) {
+	for _, rt := range c.queues {
+		rt.reviewConflicts(ctx)
+	}
 	short := c.reviewPooler(ctx) || c.reviewConnections(ctx)
 	c.reviewCrowding(ctx)
 	for _, g := range c.groups {
@@ -120,7 +123,7 @@ func (c *Consumer) reviewConnections(ctx context.Context) bool {
 		}
 	}
 	if slots > 1 { // SQLite has one writer, whatever its pool
-		c.warn(ctx, "handlers wait for database connections", "", fmt.Sprintf("the pool allows %d inbox transactions at once, so slow handlers delay "+
+		c.warnOfConnections(ctx, "handlers wait for database connections", fmt.Sprintf("the pool allows %d inbox transactions at once, so slow handlers delay "+
 			"all others; give it at least %d connections (MaxConns, or pool_max_conns with pgx), or lower Concurrency", slots, max(workers, wanted)+engineConnections))
 	}
 	return true

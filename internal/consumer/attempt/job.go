@@ -30,8 +30,9 @@ type job struct {
 type task struct {
 	*engine.Row
 
-	maxBatch int  // the most rows of its next attempt; a failure lowers it
-	done     bool // the executor has it back
+	maxBatch  int  // the most rows of its next attempt; a failure lowers it
+	conflicts int  // of its attempts in this job
+	done      bool // the executor has it back
 	// handled means that a batch handler has returned result for it without using the transaction.
 	// After a rollback, only its middleware runs again, so the handler's effects are not repeated.
 	handled bool
@@ -110,8 +111,8 @@ func (j *job) nextTasks() (tasks []*task) {
 func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
 	var patience time.Time // until then, a killed process may be the cause
 	for wait, conflicts := backoff.ForConflicts(), 0; ; conflicts++ {
-		a := j.start(next, work, tasks)
-		if a == nil || !a.run(conflicts < backoff.MaxConflicts || time.Now().Before(patience)) { //nolint:contextcheck // the attempt has the contexts
+		mayRepeat := func() bool { return conflicts < backoff.MaxConflicts || time.Now().Before(patience) }
+		if !j.attemptInTurn(next, work, tasks, mayRepeat) {
 			return
 		}
 		if len(tasks) > 1 && conflicts >= maxBatchConflicts {

@@ -26,6 +26,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 	w.checkOutbox()
 	w.checkSagas(ctx)
 	w.checkTicks()
+	w.checkDeadlocks(ctx)
 	w.checkEncryption()
 	w.checkTimers(ctx)
 	for _, d := range w.deliveries {

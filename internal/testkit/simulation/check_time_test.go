@@ -178,7 +178,8 @@ func (w *world) checkTakeover(ctx context.Context, killed *process) {
 		busy := slices.ContainsFunc(w.subscriptions, func(s *subscription) bool {
 			return s.name == row.Subscriber && (s.limited() || s.breaker || s.batchWait > pollInterval) || s.group == row.Group && w.busyTime(s, wait.end-2*time.Second) > 0
 		})
-		if !busy && !w.waitsForJobs(ctx, row) {
+		deadlocked := row.Group == counterTopic && w.lockHolders > 0
+		if !busy && !deadlocked && !w.waitsForJobs(ctx, row) {
 			w.violate(lateTakeover, "at %v, a row of %s still belongs to the process that was killed at %v", wait.end, row.Topic, wait.start)
 		}
 	}

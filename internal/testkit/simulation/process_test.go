@@ -154,6 +154,9 @@ func (p *process) options() cap.Options {
 	if p.fanout {
 		opts.Subscriptions = append(opts.Subscriptions, p.fanoutSubscriptions()...)
 	}
+	if p.deadlocks {
+		opts.Subscriptions = append(opts.Subscriptions, p.counterSubscription())
+	}
 	if p.longJobs {
 		opts.Subscriptions = append(opts.Subscriptions, p.jobSubscriptions()...)
 	}

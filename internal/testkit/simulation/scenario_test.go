@@ -55,6 +55,7 @@ type settings struct {
 	schedules         bool          // and timers
 	lifetime          time.Duration // of every third message
 	longJobs          bool
+	deadlocks         bool
 	encrypts          bool
 	fanout            bool // replies that are waited for, and broadcasts
 }
@@ -160,6 +161,7 @@ func drawScenario(seed uint64) *scenario {
 	sc.drawLatestOnly(d)
 	sc.drawSubscriptionPause(d)
 	sc.drawWorkersChange(d)
+	sc.drawDeadlocks(d)
 	return sc
 }
 

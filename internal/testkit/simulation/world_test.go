@@ -32,6 +32,7 @@ type world struct {
 	releases       []release  // by instance
 	databaseFaults []*databaseFault
 	closing        bool
+	lockHolders    int             // the running calls of counterSubscription
 	afterKeyOutage string          // what the handler of outageTopic has got
 	announced      []time.Duration // when the broadcasts were published
 	changedAt      time.Duration   // when the rollout of drawChange ended; 0 before that

@@ -1,0 +1,179 @@
+package enginetest
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+)
+
+const conflictWarning = "deadlocks or other conflicts"
+
+// deadlocker is a handler that deadlocks unless it runs alone. The database needs a second to notice that.
+type deadlocker struct {
+	running, succeeded atomic.Int64
+}
+
+func (d *deadlocker) handle(ctx context.Context, _ string) error {
+	if _, err := cap.TxFromContext(ctx); err != nil {
+		return err
+	}
+	d.running.Add(1)
+	defer d.running.Add(-1)
+	testrig.Pause(200 * time.Millisecond)
+	if d.running.Load() > 1 {
+		testrig.Pause(time.Second)
+		return storage.ErrConflict
+	}
+	d.succeeded.Add(1)
+	return nil
+}
+
+// smallPool allows eight inbox transactions at once.
+type smallPool struct{ *memstore.Store }
+
+func (smallPool) MaxTx() int { return 8 }
+
+func TestDeadlockingHandlersFinishAndGetTheRightAdvice(t *testing.T) {
+	t.Parallel()
+	for name, store := range map[string]storage.Storage{"few connections": smallPool{testrig.NewStore()}, "no limit": testrig.NewStore()} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				const messages = 200
+				var d deadlocker
+				var log testrig.LockedBuffer
+				r := testrig.Running(t, cap.Options{Storage: store, Logger: log.Logger()}, subscribe.To("t", d.handle, subscribe.Concurrency(16)))
+				testrig.PublishNumbers(t, r, "t", messages, 0)
+				testrig.Elapse(time.Minute)
+				notes := r.Health(t.Context()).Notes
+				if len(notes) != 1 || !testrig.AnyHas(notes, conflictWarning, "subscription t of group test", "one order") {
+					t.Errorf("the notes are %q", notes)
+				}
+				testrig.Elapse(20 * time.Minute)
+				if n := d.succeeded.Load(); n != messages {
+					t.Errorf("%d of %d messages have succeeded", n, messages)
+				}
+				if log.Has("wait for database connections") || log.Has("would keep up") || log.Has("handler failed") {
+					t.Errorf("the log is\n%s", log.String())
+				}
+				if notes := r.Health(t.Context()).Notes; len(notes) > 0 {
+					t.Errorf("after the backlog, the notes are %q", notes)
+				}
+			})
+		})
+	}
+}
+
+// conflictingTwice returns a handler whose first two calls for each message have a conflict. Later ones call then.
+func conflictingTwice(then func(ctx context.Context, n string) error) func(context.Context, string) error {
+	calls := testrig.NewJournal()
+	return func(ctx context.Context, n string) error {
+		calls.Add(n)
+		if own := slices.DeleteFunc(calls.All(), func(other string) bool { return other != n }); len(own) <= 2 {
+			return storage.ErrConflict
+		}
+		return then(ctx, n)
+	}
+}
+
+func TestHandlerThatHangsInItsTurnDelaysOthersForTenSeconds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var turns atomic.Int64
+		release := make(chan struct{})
+		defer close(release)
+		handler := conflictingTwice(func(context.Context, string) error {
+			if turns.Add(1) == 1 {
+				<-release
+			}
+			return nil
+		})
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", handler, subscribe.Concurrency(4)))
+		testrig.PublishNumbers(t, r, "t", 4, 0)
+		testrig.Elapse(9 * time.Second)
+		if n := turns.Load(); n != 1 {
+			t.Errorf("%d messages have had a turn after 9 s, want 1", n)
+		}
+		testrig.Elapse(2 * time.Second)
+		if n := turns.Load(); n != 4 {
+			t.Errorf("%d messages have had a turn after 11 s, want 4", n)
+		}
+	})
+}
+
+func TestMessageThatAlwaysConflictsDoesNotKeepItsTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var finished atomic.Bool
+		handler := conflictingTwice(func(_ context.Context, n string) error {
+			if n == "always" {
+				return storage.ErrConflict
+			}
+			finished.Store(true)
+			return nil
+		})
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", handler, subscribe.Concurrency(2)))
+		for _, n := range []string{"always", "twice"} {
+			testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", n))
+			testrig.Elapse(time.Second)
+		}
+		if !finished.Load() {
+			t.Error("the second message still waits")
+		}
+	})
+}
+
+func TestStopReleasesTheMessagesThatWaitForATurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var turns atomic.Int64
+		handler := conflictingTwice(func(context.Context, string) error {
+			turns.Add(1)
+			testrig.Pause(3 * time.Second)
+			return nil
+		})
+		opts := cap.Options{FailedRetryCount: 1}
+		r := testrig.Running(t, opts, subscribe.To("t", handler, subscribe.Concurrency(8)))
+		testrig.PublishNumbers(t, r, "t", 8, 0)
+		testrig.Elapse(time.Second)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		if n := turns.Load(); n != 1 {
+			t.Errorf("%d messages have had a turn, want 1", n)
+		}
+		r.Again(t, opts, subscribe.To("t", handler, subscribe.Concurrency(8))).Started(t)
+		testrig.Elapse(10 * time.Second)
+		if n := turns.Load(); n != 8 {
+			t.Errorf("%d messages have run after a restart, want 8", n)
+		}
+	})
+}
+
+func TestOccasionalConflictsGetNoWarning(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		handler := func(context.Context, string) error {
+			testrig.Pause(200 * time.Millisecond)
+			if calls.Add(1)%10 == 0 {
+				return storage.ErrConflict
+			}
+			return nil
+		}
+		var log testrig.LockedBuffer
+		r := testrig.Running(t, cap.Options{Logger: log.Logger()}, subscribe.To("t", handler, subscribe.Concurrency(8)))
+		testrig.PublishNumbers(t, r, "t", 3000, 0)
+		testrig.Elapse(2 * time.Minute)
+		if calls.Load() < 3300 || log.Has(conflictWarning) {
+			t.Errorf("after %d calls, the log is\n%s", calls.Load(), log.String())
+		}
+	})
+}
