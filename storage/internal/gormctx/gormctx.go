@@ -26,7 +26,7 @@ func PoolOf(tx *sql.Tx) *sql.DB {
 // KeepOnHandle registers, once, the callbacks that the sessions of db on a ctxpool need. They do nothing in
 // other sessions.
 func KeepOnHandle(db *gorm.DB) error {
-	k := keeper{root: db, sources: &sourceCheck{}}
+	k := &keeper{root: db, sources: &sourceCheck{}}
 	wrapped, err := k.register()
 	if wrapped && err == nil {
 		k.matchSources(db.Statement.Context)
@@ -41,7 +41,7 @@ type placement interface {
 }
 
 // register reports whether it has found dbresolver for the first time.
-func (k keeper) register() (wrapped bool, err error) {
+func (k *keeper) register() (wrapped bool, err error) {
 	const name = "gocap:follow_context"
 	registering.Lock()
 	defer registering.Unlock()
@@ -76,16 +76,18 @@ func (k keeper) register() (wrapped bool, err error) {
 type keeper struct {
 	root    *gorm.DB
 	sources *sourceCheck
+
+	unwrapped func(*gorm.DB) // see sourceChooser; nil unless wrapResolver has replaced it
 }
 
 // isPlain reports whether pool is the store's own, which may be a wrapper.
-func (k keeper) isPlain(pool gorm.ConnPool) bool {
+func (k *keeper) isPlain(pool gorm.ConnPool) bool {
 	return reflect.ValueOf(pool).Comparable() && pool == unprepared(k.root.ConnPool)
 }
 
 // keepOnHandle undoes what would take a statement past the context's transaction: gorm's cache of prepared
 // statements, which all sessions share, and a plugin that chooses another pool, such as dbresolver.
-func (k keeper) keepOnHandle(db *gorm.DB) {
+func (k *keeper) keepOnHandle(db *gorm.DB) {
 	handle := handleOf(db)
 	if handle == nil {
 		return
@@ -113,16 +115,20 @@ func (k keeper) keepOnHandle(db *gorm.DB) {
 }
 
 // keepRowOnHandle is keepOnHandle for gorm's Row, which returns nil after an error, so that Scan would panic.
-func (k keeper) keepRowOnHandle(db *gorm.DB) {
+func (k *keeper) keepRowOnHandle(db *gorm.DB) {
 	k.keepOnHandle(db)
 	err := db.Error
 	if err == nil {
 		return
 	}
 	if rows, _ := db.Get("rows"); rows == false && handleOf(db) != nil {
-		refusing := ctxtx.With(db.Statement.Context, ctxtx.State{Tx: func(context.Context) (any, error) { return nil, err }})
-		db.Statement.Dest = handleOf(db).QueryRowContext(refusing, "SELECT 1")
+		db.Statement.Dest = handleOf(db).QueryRowContext(refusing(db.Statement.Context, err), "SELECT 1")
 	}
+}
+
+// refusing returns a context with which each statement on a ctxpool fails with err.
+func refusing(ctx context.Context, err error) context.Context {
+	return ctxtx.With(ctx, ctxtx.State{Tx: func(context.Context) (any, error) { return nil, err }})
 }
 
 // handleOf returns the ctxpool of a session, or nil.

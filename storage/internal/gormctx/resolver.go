@@ -17,40 +17,68 @@ const resolverName = "gorm:db_resolver"
 // sourceDraws is enough to see all default sources of dbresolver, which shows only a random one at a time.
 const sourceDraws = 256
 
-// wrapResolver makes Clauses(dbresolver.Write).Begin a savepoint. Begin runs no callback, but the clause
+// wrapResolver corrects dbresolver's choice as soon as it is made, because the next plugin may hide the pool in a wrapper.
+// That also makes Clauses(dbresolver.Write).Begin a savepoint: Begin runs no callback, but the clause
 // calls the plugin's own by name. It returns false if there is nothing new to wrap.
-func (k keeper) wrapResolver() (bool, error) {
+func (k *keeper) wrapResolver() (bool, error) {
 	const marker = "gocap:resolver_wrapped"
-	queries := k.root.Callback().Query()
-	resolve := queries.Get(resolverName)
-	if resolve == nil || queries.Get(marker) != nil {
+	c := k.root.Callback()
+	if c.Query().Get(resolverName) == nil || c.Query().Get(marker) != nil {
 		return false, nil
 	}
-	wrapped := func(db *gorm.DB) {
-		resolve(db)
-		handle := handleOf(db)
-		if handle == nil {
-			return
+	k.unwrapped = c.Create().Get(resolverName)
+	wrap := func(resolve func(*gorm.DB), first placement) error {
+		if resolve == nil {
+			return nil
 		}
-		pool := unprepared(db.Statement.ConnPool)
-		chosen, isPool := pool.(*sql.DB)
-		switch {
-		case k.isPlain(pool): // the context may still follow, and without a transaction the handle runs on the plain pool
-			db.Statement.ConnPool = handle
-		case isPool && ctxtx.From(db.Statement.Context).Tx != nil && k.checkSource(db, handle) == nil:
-			db.Statement.ConnPool = handle
-		case isPool && chosen != handle:
-			db.Statement.ConnPool = undecidedPool{DB: chosen, keeper: k, session: db, handle: handle}
-		}
+		return first.Replace(resolverName, func(db *gorm.DB) {
+			resolve(db)
+			k.correctChoice(db)
+		})
 	}
-	return true, errors.Join(queries.Before("*").Replace(resolverName, wrapped), queries.Register(marker, func(*gorm.DB) {}))
+	return true, errors.Join(
+		wrap(c.Create().Get(resolverName), c.Create().Before("*")),
+		wrap(c.Update().Get(resolverName), c.Update().Before("*")),
+		wrap(c.Delete().Get(resolverName), c.Delete().Before("*")),
+		wrap(c.Query().Get(resolverName), c.Query().Before("*")),
+		wrap(c.Row().Get(resolverName), c.Row().Before("*")),
+		wrap(c.Raw().Get(resolverName), c.Raw().Before("*")),
+		c.Query().Register(marker, func(*gorm.DB) {}),
+	)
+}
+
+// correctChoice replaces the pool that dbresolver has chosen by one that cannot bypass the context's transaction.
+func (k *keeper) correctChoice(db *gorm.DB) {
+	handle := handleOf(db)
+	if handle == nil {
+		return
+	}
+	pool := unprepared(db.Statement.ConnPool)
+	chosen, isPool := pool.(*sql.DB)
+	switch {
+	case k.isPlain(pool): // the context may still follow, and without a transaction the handle runs on the plain pool
+		db.Statement.ConnPool = handle
+	case isPool && ctxtx.From(db.Statement.Context).Tx != nil && k.checkSource(db, handle) == nil:
+		db.Statement.ConnPool = handle
+	case isPool && chosen != handle:
+		db.Statement.ConnPool = undecidedPool{DB: chosen, keeper: k, session: db, handle: handle}
+	}
+}
+
+// sourceChooser returns dbresolver's own callback for writes, or nil.
+func (k *keeper) sourceChooser() func(*gorm.DB) {
+	if k.unwrapped != nil {
+		return k.unwrapped
+	}
+	return k.root.Callback().Create().Get(resolverName)
 }
 
 // undecidedPool is dbresolver's choice for a session that may still get a context with a transaction.
+// keepOnHandle removes it, so it runs a statement only from within another plugin's wrapper.
 type undecidedPool struct {
 	*sql.DB
 
-	keeper  keeper
+	keeper  *keeper
 	session *gorm.DB
 	handle  *sql.DB
 }
@@ -73,9 +101,38 @@ func (p undecidedPool) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.T
 	return p.handle.BeginTx(ctx, opts)
 }
 
+// decide returns where a statement runs. If it may not join the context's transaction, the result refuses it.
+func (p undecidedPool) decide(ctx context.Context) (context.Context, *sql.DB) {
+	if ctxtx.From(ctx).Tx == nil {
+		return ctx, p.DB
+	}
+	if err := p.keeper.checkSource(p.session.WithContext(ctx), p.handle); err != nil {
+		return refusing(ctx, err), p.handle
+	}
+	return ctx, p.handle
+}
+
+// ExecContext implements gorm.ConnPool.
+func (p undecidedPool) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	ctx, pool := p.decide(ctx)
+	return pool.ExecContext(ctx, query, args...)
+}
+
+// QueryContext implements gorm.ConnPool.
+func (p undecidedPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	ctx, pool := p.decide(ctx)
+	return pool.QueryContext(ctx, query, args...) //nolint:sqlclosecheck // the caller closes the rows
+}
+
+// QueryRowContext implements gorm.ConnPool.
+func (p undecidedPool) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
+	ctx, pool := p.decide(ctx)
+	return pool.QueryRowContext(ctx, query, args...)
+}
+
 // checkSource returns txsession.ErrForeign if dbresolver keeps the statement's table in another database than the store's.
-func (k keeper) checkSource(db *gorm.DB, handle *sql.DB) error {
-	chooseSource := db.Callback().Create().Get(resolverName)
+func (k *keeper) checkSource(db *gorm.DB, handle *sql.DB) error {
+	chooseSource := k.sourceChooser()
 	if chooseSource == nil {
 		return nil
 	}
