@@ -101,6 +101,7 @@ type Store struct {
 	watch     takeover.LeaseWatch
 	heartbeat *heartbeatConn
 	kept      keptConns
+	reconnect reconnectLimit
 
 	following           followingPool
 	cancelled           recentIDs

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
@@ -19,6 +20,9 @@ type heartbeatConn struct {
 	db     *sql.DB         // nil on SQLite, which prioritizes writes instead, and with a native driver
 	native nativetx.Driver // has a connection outside its pool
 	turns  *connlimit.Limiter
+
+	suspect atomic.Bool  // see distrust
+	expired atomic.Int64 // the pool's MaxLifetimeClosed at the latest heartbeat
 
 	mu       sync.Mutex // locked before reservations.mu
 	members  int
@@ -169,6 +173,7 @@ func (h *heartbeatConn) beat(ctx context.Context, q dialect.Query) (int64, error
 	h.conn = nil
 	h.mu.Unlock()
 	if conn != nil {
+		conn = h.followPool(ctx, conn)
 		if n, err := h.first(ctx, q, conn); err == nil {
 			h.keep(conn)
 			return n, nil
@@ -185,6 +190,37 @@ func (h *heartbeatConn) beat(ctx context.Context, q dialect.Query) (int64, error
 	}
 	h.keep(conn)
 	return n, nil
+}
+
+// distrust makes the next heartbeat use another connection. It is called when the database does not know a
+// lease as live, which it would not if the heartbeats still went to a server that the pool has left.
+func (h *heartbeatConn) distrust() {
+	if h.native != nil {
+		h.native.CloseHeartbeat()
+	}
+	h.suspect.Store(true)
+}
+
+// followPool exchanges conn after distrust, or if other connections have reached the pool's lifetime, which
+// does not apply to one that is in use. It keeps conn if the pool has no other in time.
+func (h *heartbeatConn) followPool(ctx context.Context, conn *sql.Conn) *sql.Conn {
+	expired := h.db.Stats().MaxLifetimeClosed
+	outlived := h.expired.Swap(expired) != expired
+	suspect := h.suspect.Swap(false)
+	if !outlived && !suspect {
+		return conn
+	}
+	if end, ok := ctx.Deadline(); ok {
+		quarter, cancel := context.WithTimeout(ctx, time.Until(end)/4)
+		defer cancel()
+		ctx = quarter
+	}
+	other, err := h.db.Conn(ctx)
+	if err != nil {
+		return conn
+	}
+	_ = conn.Close() // it only gives the connection back
+	return other
 }
 
 // first leaves half of the time for a retry, in case the network has silently dropped

@@ -49,7 +49,7 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 	m := &member{s: s, owner: ids.Number(), box: in.Box, version: in.Version, lease: in.Lease}
 	m.watched.Store(new(time.Now()))
 	if err := promptly(ctx, func() error { return s.register(ctx, m.owner, in) }); err != nil {
-		return nil, fmt.Errorf("gormstore: join: %w", err)
+		return nil, fmt.Errorf("gormstore: join: %w", s.reviewPool(err))
 	}
 	s.prepareHot(ctx, in.Box)
 	s.heartbeat.join(ctx, in.Lease/5)
@@ -195,5 +195,5 @@ func (m *member) failed(what string, err error) error {
 	if m.box == storage.Outbox {
 		table = "outbox"
 	}
-	return fmt.Errorf("gormstore: %s the %s: %w", what, table, err)
+	return fmt.Errorf("gormstore: %s the %s: %w", what, table, m.s.reviewPool(err))
 }

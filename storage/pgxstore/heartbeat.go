@@ -20,6 +20,7 @@ type heartbeat struct {
 	cfg  *pgxpool.Config
 
 	idle     chan *pgx.Conn // holds the connection, or nil for none; empty while it is in use
+	opened   time.Time      // of that connection; only its user accesses it
 	unwanted atomic.Bool
 	stopped  atomic.Bool
 }
@@ -71,6 +72,10 @@ func (h *heartbeat) outsidePool(ctx context.Context, query string, args []any) (
 		}
 		return tag.RowsAffected(), err
 	}
+	if conn != nil && h.hasExpired() {
+		closeConn(h.cfg, conn)
+		conn = nil
+	}
 	if conn != nil {
 		first, cancel := share(ctx, 1, 2)
 		defer cancel()
@@ -81,7 +86,13 @@ func (h *heartbeat) outsidePool(ctx context.Context, query string, args []any) (
 	if conn, err = connect(ctx, h.cfg); err != nil {
 		return 0, err
 	}
+	h.opened = time.Now()
 	return exec(ctx)
+}
+
+// hasExpired applies the pool's lifetime, so that heartbeats follow the pool to another server.
+func (h *heartbeat) hasExpired() bool {
+	return h.cfg.MaxConnLifetime > 0 && time.Since(h.opened) >= h.cfg.MaxConnLifetime
 }
 
 // share returns a context with a fraction of the time that ctx has left.

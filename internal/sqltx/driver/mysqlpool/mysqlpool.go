@@ -40,16 +40,17 @@ const (
 const (
 	optionPrevents = 1290 // read_only
 	readOnlyMode   = 1836
+	readOnlyTx     = 1792 // a session keeps the transaction_read_only with which it began
 )
 
 // Connector returns a connector for c, the parsed dsn, with the defaults documented at
 // Open in storage/mysql. It pings idle connections before reuse, discards those
 // whose server has become read-only, and ends the sessions of cancelled statements.
-func Connector(dsn string, c *mysql.Config) (driver.Connector, error) {
+func Connector(dsn string, c *mysql.Config) (conncheck.Connector, error) {
 	return newConnector(dsn, c, new(conncheck.Pool))
 }
 
-func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (driver.Connector, error) {
+func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (conncheck.Connector, error) {
 	given := params(dsn)
 	if !given["interpolateParams"] {
 		c.InterpolateParams = true
@@ -98,10 +99,14 @@ type connector struct {
 	createdProcedure *atomic.Bool
 }
 
+// Reconnect replaces each open connection before its next use.
+func (c connector) Reconnect() { c.pool.Moved() }
+
 // Connect implements driver.Connector.
 func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
+	begun := time.Now()
 	inner, err := c.Connector.Connect(ctx)
 	if errors.As(err, new(net.UnknownNetworkError)) { // without the @, the password is read as the network
 		return nil, fmt.Errorf("the DSN %w: unknown network", errDSN)
@@ -113,7 +118,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if !ok {
 		return nil, errors.Join(errors.New("mysqlpool: unsupported driver connection"), inner.Close())
 	}
-	opened := &conn{driverConn: mc, pool: c.pool, killer: c.killer, createdProcedure: c.createdProcedure}
+	opened := &conn{driverConn: mc, pool: c.pool, killer: c.killer, opened: begun, createdProcedure: c.createdProcedure}
 	if err := opened.identify(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("read the session's id: %w", err), inner.Close())
 	}
@@ -143,6 +148,7 @@ type conn struct {
 	killer   *killer
 	session  session // zero if it is unknown
 	inTx     bool
+	opened   time.Time
 	returned time.Time // to the pool
 	readOnly bool      // the server takes no changes
 	guarded  bool      // in a transaction that began with mysqltx.Guard
@@ -156,7 +162,7 @@ type conn struct {
 // IsValid implements driver.Validator: a connection that comes back is asked.
 func (c *conn) IsValid() bool {
 	c.returned = time.Now()
-	return !c.readOnly && c.driverConn.IsValid()
+	return !c.readOnly && !c.pool.MovedSince(c.opened) && c.driverConn.IsValid()
 }
 
 // ResetSession implements driver.SessionResetter: a connection that is taken is
@@ -225,7 +231,7 @@ func (c *conn) answered(err error) error {
 	if !ok {
 		return err
 	}
-	if answer.Number == optionPrevents || answer.Number == readOnlyMode {
+	if answer.Number == optionPrevents || answer.Number == readOnlyMode || answer.Number == readOnlyTx {
 		c.readOnly = true
 		c.pool.Moved()
 	}

@@ -49,6 +49,7 @@ func settings() map[string]string {
 type Connector struct {
 	driver.Connector
 
+	pool *conncheck.Pool
 	set  string         // statements for a new connection
 	keep bool           // the driver prepares statements
 	zone *time.Location // of timestamp columns; nil means UTC
@@ -76,11 +77,15 @@ func New(conn *pgx.ConnConfig, trace func(next pgx.QueryTracer) pgx.QueryTracer)
 // session of the server for each transaction.
 func (c *Connector) Keeps() bool { return c.keep && c.found.Load() && !c.pooled.Load() }
 
+// Reconnect replaces each open connection before its next use.
+func (c *Connector) Reconnect() { c.pool.Moved() }
+
 func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 	if conn.ConnectTimeout == 0 {
 		conn.ConnectTimeout = connectTimeout
 	}
 	c := &Connector{
+		pool: pool,
 		set:  missing(conn.RuntimeParams),
 		keep: conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement && conn.StatementCacheCapacity > 0,
 	}

@@ -5,6 +5,7 @@ package conncheck
 import (
 	"cmp"
 	"context"
+	"database/sql/driver"
 	"errors"
 	"io"
 	"sync/atomic"
@@ -34,6 +35,14 @@ func Close(pool io.Closer) error {
 	}
 }
 
+// Connector opens the connections of a Pool.
+type Connector interface {
+	driver.Connector
+
+	// Reconnect replaces each open connection before its next use.
+	Reconnect()
+}
+
 // ErrSilent is that of a connection that does not answer, or was idle when another
 // one did not.
 var ErrSilent = errors.New("connection does not answer")
@@ -45,6 +54,7 @@ type Pool struct {
 
 	silent  atomic.Pointer[time.Time] // when a connection last began not to answer, or Moved was called
 	suspect atomic.Pointer[time.Time] // when a statement last had no answer in time, or Lost was called
+	moved   atomic.Pointer[time.Time] // when Moved was last called
 }
 
 // Failed is notified of the error of each statement, which may be nil. Where its time was up, the
@@ -60,9 +70,16 @@ func (p *Pool) Failed(err error) {
 // they are used, because an outage cuts all of them.
 func (p *Pool) Lost() { p.suspect.Store(new(time.Now())) }
 
-// Moved is notified that the server takes no changes: it is a replica, and the address may
-// lead to another one since. Connections that are idle by now are not used again.
-func (p *Pool) Moved() { p.silent.Store(new(time.Now())) }
+// Moved is notified that a new connection may work where the open ones do not: their server has become a
+// replica, or their user has been revoked. Connections that are idle by now are not used again.
+func (p *Pool) Moved() {
+	now := time.Now()
+	p.silent.Store(&now)
+	p.moved.Store(&now)
+}
+
+// MovedSince reports whether Moved was called after a connection was opened.
+func (p *Pool) MovedSince(opened time.Time) bool { return before(opened, p.moved.Load()) }
 
 // Check reports why a connection cannot be used that has been idle since the given time.
 // It calls ping if the connection may be broken.

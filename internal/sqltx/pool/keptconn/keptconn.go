@@ -23,7 +23,12 @@ const (
 )
 
 // Unhooked is the Closer of a store whose pool prepares no connection for a tenant, so handlers may share them.
-type Unhooked struct{ *sql.DB }
+type Unhooked struct {
+	*sql.DB
+
+	// Reconnect replaces the pool's connections. It is nil unless a hook can give new ones another user.
+	Reconnect func()
+}
 
 // Pool describes a pool with connections of type C.
 type Pool[C any] struct {

@@ -1,0 +1,101 @@
+package ownpool
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/subscribe"
+)
+
+const (
+	pgxConns        = 8
+	invoiceMessages = 32
+)
+
+// storeOverPgx returns a store whose *sql.DB takes its connections from a pgx pool. A limit of 0 means none.
+func storeOverPgx(t *testing.T, limit int) *gormstore.Store {
+	t.Helper()
+	cfg, err := pgxpool.ParseConfig(harness.NewPostgres(t))
+	harness.Must(t, err)
+	cfg.MaxConns = pgxConns
+	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
+	harness.Must(t, err)
+	t.Cleanup(pool.Close)
+	db := stdlib.OpenDBFromPool(pool)
+	db.SetMaxOpenConns(limit)
+	return storeOn(t, openGORM(t, dialector("postgres", "", db)))
+}
+
+// startInvoicing publishes messages for 16 workers. Each handler writes in its transaction, calls between, and
+// writes with NoTx in the context that between returns.
+func startInvoicing(t *testing.T, store *gormstore.Store, log *harness.LogBuffer, between func(ctx context.Context) context.Context) *cap.Bus {
+	t.Helper()
+	db := store.ContextDB()
+	handler := func(ctx context.Context, id int64) error {
+		if err := db.WithContext(ctx).Create(&invoice{ID: id}).Error; err != nil {
+			return err
+		}
+		outside := cap.ContextWithTx(between(ctx), cap.NoTx)
+		return db.WithContext(outside).Exec("INSERT INTO invoices (id) VALUES (?) ON CONFLICT DO NOTHING", -id).Error
+	}
+	bus := harness.StartBus(t, store, newQueue(), harness.WithLog(log, slog.LevelWarn),
+		harness.WithSubscriptions(harness.Subscribe("t", handler, subscribe.Concurrency(16))))
+	harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
+		for id := range int64(invoiceMessages) {
+			if err := bus.Publish(ctx, tx, "t", id+1); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+	return bus
+}
+
+func TestPoolThatHidesItsLimitIsNamed(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t) // a poll must time out
+	var log harness.LogBuffer
+	var inTx atomic.Int64
+	full := make(chan struct{})
+	fill := sync.OnceFunc(func() { close(full) })
+	stuck, unstick := context.WithCancel(t.Context())
+	defer unstick()
+	bus := startInvoicing(t, storeOverPgx(t, 0), &log, func(context.Context) context.Context {
+		if inTx.Add(1) == pgxConns-1 { // heartbeats have the last one
+			fill()
+		}
+		select {
+		case <-full:
+		case <-stuck.Done():
+		}
+		return stuck
+	})
+	testwait.Eventually(t, "the log names the remedy", func() bool { return strings.Contains(log.String(), "SetMaxOpenConns") })
+	testwait.Eventually(t, "Health names the remedy", func() bool {
+		return strings.Contains(strings.Join(bus.Health(t.Context()).Reasons, "\n"), "SetMaxOpenConns")
+	})
+}
+
+func TestPoolOverPgxWorksWithItsLimit(t *testing.T) {
+	t.Parallel()
+	var log harness.LogBuffer
+	store := storeOverPgx(t, pgxConns)
+	startInvoicing(t, store, &log, func(ctx context.Context) context.Context { return ctx })
+	harness.WaitIdle(t, store.DB())
+	wantRows(t, store.DB(), "invoices", 2*invoiceMessages)
+	if strings.Contains(log.String(), "SetMaxOpenConns") {
+		t.Errorf("the log is\n%s", log.String())
+	}
+}
