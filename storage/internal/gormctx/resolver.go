@@ -121,7 +121,7 @@ func (p undecidedPool) ExecContext(ctx context.Context, query string, args ...an
 // QueryContext implements gorm.ConnPool.
 func (p undecidedPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
 	ctx, pool := p.decide(ctx)
-	return pool.QueryContext(ctx, query, args...) //nolint:sqlclosecheck // the caller closes the rows
+	return pool.QueryContext(ctx, query, args...)
 }
 
 // QueryRowContext implements gorm.ConnPool.
