@@ -117,7 +117,8 @@ type BatchSettler interface {
 
 // Auditor is optional on a Storage. Risks describes what the last Check found in the
 // database that weakens a guarantee. It does no I/O. A risk with the words "can lose commits
-// in a crash" is listed in Health.Settings; any other is a warning.
+// in a crash" is listed in Health.Settings. One with "can keep the locks of a vanished client for
+// over an hour" is listed only there, and is not logged. Any other is a warning.
 type Auditor interface {
 	Risks() []string
 }

@@ -74,7 +74,8 @@ func TestRisksAreReported(t *testing.T) {
 	s := pgxDriver.site(t)
 	s.db.SetMaxOpenConns(1)
 	for _, c := range []struct{ change, want string }{
-		{"SELECT 1", ""},
+		{"SELECT 1", "locks of a vanished client"},
+		{"SET idle_in_transaction_session_timeout = '15min'", ""},
 		{"ALTER TABLE cap_published SET UNLOGGED", "UNLOGGED"},
 		{"ALTER TABLE cap_received ALTER seq SET CACHE 100", "CACHE above 1"},
 		{"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'PostgreSQL 15.2-YB-2.25.0.0-b0' $$; SET search_path = public, pg_catalog", "YugabyteDB"},

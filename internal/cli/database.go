@@ -132,5 +132,5 @@ func (l location) open() (backend, error) {
 		return l.openMongoDB()
 	}
 	store, err := l.openSQL()
-	return sqlStore{store}, err
+	return sqlStore{Store: store, schema: l.schema}, err
 }

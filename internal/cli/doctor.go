@@ -53,6 +53,8 @@ func (a *app) doctorCommand() *cobra.Command {
 		Long: `Check the connection, privileges, schema and stuck work, and give a remedy for each finding.
 
 It changes nothing. Connect as the service's database user to check its privileges.
+It lists database sessions that block others and have been idle in a transaction for
+over a minute, or for over --stuck-after if that is shorter.
 Problems make the exit code 3; warnings do not.`,
 	}
 	stuckAfter := cmd.Flags().Duration("stuck-after", 5*time.Minute, "report messages that have waited this long")
@@ -154,6 +156,7 @@ func (d doctor) examine(ctx context.Context) []finding {
 		name, passed string
 		run          func(context.Context) ([]finding, error)
 	}{
+		{"locks", "no idle transaction blocks others", d.checkLocks}, // first, because the other checks can wait for such a lock
 		{"privileges", "none is missing", d.db.store.checkPrivileges},
 		{"schema", "the tables are up to date and writable", d.checkSchema},
 		{"instances", "running for every version that has work, and none reports a problem", d.checkInstances},

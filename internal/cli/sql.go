@@ -29,7 +29,11 @@ import (
 )
 
 // sqlStore is a backend on a SQL database.
-type sqlStore struct{ *gormstore.Store }
+type sqlStore struct {
+	*gormstore.Store
+
+	schema string // as in --schema
+}
 
 func (l location) openSQL() (*gormstore.Store, error) {
 	silent := &gorm.Config{Logger: logger.Discard}

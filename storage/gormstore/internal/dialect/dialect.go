@@ -54,6 +54,7 @@ type Settings struct {
 	Database         string // that of a MySQL DSN, if known
 	Unprepared, InTx any
 	Keeps            func() bool
+	Pooled           func() bool
 }
 
 // Pool is the store's write pool, for methods that manage connections themselves.

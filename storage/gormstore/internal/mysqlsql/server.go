@@ -25,16 +25,17 @@ type mysqlServer struct {
 	statementLog     bool // a binary log of statements, which READ COMMITTED cannot write to
 
 	lazyRedoLog, noBinlog, lazyBinlog bool // a crash can lose commits
-	replication                       replication
+
+	variables map[string]string // the values of replicationVariables and lockLimitVariables
 }
 
 // loadSettings finds out about the server.
 func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
-	s := &mysqlServer{replication: replication{}}
+	s := &mysqlServer{variables: map[string]string{}}
 	var binlog, format bool
 	err := dialect.SQL("SHOW VARIABLES WHERE Variable_name IN"+
 		" ('version', 'in_transaction', 'max_allowed_packet', 'autocommit', 'log_bin', 'binlog_format',"+
-		" 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog', "+replicationVariables+")").
+		" 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog', "+replicationVariables+", "+lockLimitVariables+")").
 		Each(ctx, db, func(rows *sql.Rows) error {
 			var name, value string
 			if err := rows.Scan(&name, &value); err != nil {
@@ -62,7 +63,7 @@ func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
 			case "binlog_format":
 				format = value == "STATEMENT"
 			default:
-				s.replication[strings.ToLower(name)] = value
+				s.variables[strings.ToLower(name)] = value
 			}
 			return err
 		})
@@ -155,7 +156,8 @@ func (d *mysql) Risks() (risks []string) {
 	} else if s.lazyBinlog {
 		risks = append(risks, "InnoDB "+risk.LosesCommits+" because sync_binlog is not 1; set it to 1")
 	}
-	return append(risks, s.replication.risks()...)
+	risks = append(risks, keptLocksRisks(s.variables, s.mariaDB)...)
+	return append(risks, replication(s.variables).risks()...)
 }
 
 // unknownPacket is taken for max_allowed_packet where it could not be asked for:

@@ -24,6 +24,7 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 	var encoding, client, output, role, product, fsync, commit string
 	var cachesSeq, unlogged, citus, standby bool
 	var oldest snapshot
+	var limits lockLimits
 	ask := func(snapshots string) error {
 		return db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
 			` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
@@ -31,9 +32,10 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 			` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
 			` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
 			` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text))),`+
-			` to_regclass('pg_dist_partition') IS NOT NULL, `+pgstandby.Configured+`, snapshot.* FROM `+snapshots+` AS snapshot`,
+			` to_regclass('pg_dist_partition') IS NOT NULL, `+pgstandby.Configured+`, `+lockLimitColumns+`, snapshot.* FROM `+snapshots+` AS snapshot`,
 			d.Tables().Published, d.Tables().Received, d.Tables().Sagas, d.Tables().Schedules).
-			Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus, &standby, &oldest.pid, &oldest.txs, &oldest.seconds)
+			Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus, &standby,
+				&limits.timeoutSeconds, &limits.keepaliveSeconds, &limits.unixSocket, &oldest.pid, &oldest.txs, &oldest.seconds)
 	}
 	err := ask(oldestSnapshot)
 	if d.IsServerError(err) { // an administrator may have revoked the statistics
@@ -64,6 +66,7 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 		risks = append(risks, "PostgreSQL "+risk.LosesCommits+" of the primary, because synchronous_commit is local, "+
 			"so commits do not wait for the synchronous standby; set it to on for this role and database")
 	}
+	risks = append(risks, limits.risks(d.pooled)...)
 	d.risks.Store(&risks)
 	switch {
 	case version < pgOldest:
