@@ -23,7 +23,7 @@ const impatientDoctor = "doctor --stuck-after 1ms"
 
 func TestLocksOnMySQL(t *testing.T) {
 	t.Parallel()
-	testenv.RerunOnMySQL(t, "TestDoctorsStatementFreesALock/mariadb", "TestDoctorSaysThatItCannotSeeLocks/mariadb")
+	testenv.RerunOnMySQL(t, "TestDoctorsStatementFreesALock/mariadb", "TestDoctorSaysThatItCannotSeeLocks/mariadb", "TestDoctorFindsASharedLock")
 }
 
 // accounts is a database with two rows that tests lock.
@@ -138,6 +138,28 @@ func TestDoctorsStatementFreesALock(t *testing.T) {
 			harness.Must(t, testwait.Receive(t, "the update", updated))
 		})
 	}
+}
+
+func TestDoctorFindsASharedLock(t *testing.T) {
+	t.Parallel()
+	a := newAccounts(t, "mariadb")
+	tx := a.db.Begin()
+	t.Cleanup(func() { tx.Rollback() })
+	session := harness.Int(t, tx, "SELECT CONNECTION_ID() FROM accounts WHERE id = 1 LOCK IN SHARE MODE")
+	a.update(1)
+	o := a.waitForLocks(impatientDoctor, fmt.Sprintf("KILL %d;", session))
+	if harness.Mentions(harness.Strings(t, a.db, "SELECT version()"), "MariaDB") {
+		o.has("may block others")
+	}
+}
+
+func TestDoctorSaysThatMySQLHidesLockWaits(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	server := testenv.StartMySQL(t, "performance-schema=OFF")
+	s := shell{t: t, dsn: server.DSN + "mysql"}
+	s.run(0, "migrate up --schema shop")
+	s.run(0, "doctor --schema shop").has("info locks", "performance_schema is off")
 }
 
 func TestDoctorListsALockAfterAMinute(t *testing.T) {

@@ -18,6 +18,7 @@ type idleSession struct {
 	user, client string
 	idle         time.Duration
 	blocks       bool // another session is waiting for one of its locks
+	ambiguous    bool // the server does not tell it from others that may have that lock
 }
 
 // checkLocks finds the locks that a vanished or frozen client has left behind.
@@ -35,7 +36,7 @@ func (d doctor) checkLocks(ctx context.Context) ([]finding, error) {
 
 // postgresIdleSessions includes aborted transactions, which keep the locks that they took before a savepoint.
 // A transaction that has locked a row has a backend_xid.
-const postgresIdleSessions = `SELECT pid, coalesce(usename, ''), coalesce(host(client_addr), 'a Unix socket'), seconds, blocks FROM (
+const postgresIdleSessions = `SELECT pid, coalesce(usename, ''), coalesce(host(client_addr), 'a Unix socket'), seconds, blocks, false FROM (
 	SELECT *, extract(epoch FROM clock_timestamp() - state_change)::bigint AS seconds,
 		pid IN (SELECT unnest(pg_blocking_pids(l.pid)) FROM pg_catalog.pg_locks l WHERE NOT granted) AS blocks
 	FROM pg_catalog.pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'
@@ -65,15 +66,17 @@ func (s sqlStore) checkPostgresLocks(ctx context.Context, age time.Duration) ([]
 
 // mysqlIdleSessions takes a query for pairs of a waiting and a blocking transaction. A server can have the
 // databases of other services, so the session, or one that waits for it, must be using this service's.
+// MariaDB gives the id 0 to all transactions that have only shared locks.
 func mysqlIdleSessions(waits string) string {
 	return `WITH session AS (
-		SELECT t.trx_id, t.trx_lock_structs, p.id, p.user, p.host, p.command, p.time, DATABASE() IS NULL OR p.db IN (DATABASE(), ?) AS ours
+		SELECT t.trx_id, t.trx_state, t.trx_lock_structs, p.id, p.user, p.host, p.command, p.time, DATABASE() IS NULL OR p.db IN (DATABASE(), ?) AS ours
 		FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id
 	), waits (waiting, blocking) AS (` + waits + `)
-	SELECT s.id, s.user, s.host, s.time, count(waits.blocking) > 0
-	FROM session s LEFT JOIN waits ON waits.blocking = s.trx_id LEFT JOIN session waiter ON waiter.trx_id = waits.waiting
-	WHERE s.command = 'Sleep' AND s.trx_lock_structs > 0 AND (s.ours OR waiter.ours)
-	GROUP BY s.id, s.user, s.host, s.time ORDER BY s.id`
+	SELECT s.id, s.user, s.host, s.time, count(waits.blocking) > 0, s.trx_id = 0
+	FROM session s LEFT JOIN waits ON waits.blocking = s.trx_id
+		LEFT JOIN session waiter ON waiter.trx_id = waits.waiting AND waiter.trx_state = 'LOCK WAIT'
+	WHERE s.command = 'Sleep' AND s.trx_lock_structs > 0 AND (s.ours OR waiter.ours AND s.trx_id <> 0)
+	GROUP BY s.trx_id, s.id, s.user, s.host, s.time ORDER BY s.id`
 }
 
 func (s sqlStore) checkMySQLLocks(ctx context.Context, age time.Duration) ([]finding, error) {
@@ -86,10 +89,14 @@ func (s sqlStore) checkMySQLLocks(ctx context.Context, age time.Duration) ([]fin
 		privilegeNeeded = 1227
 	)
 	privileges := "PROCESS"
+	showsWaits := true
 	sessions, err := s.idleSessions(ctx, mysqlIdleSessions(mariaDBWaits), s.schema)
 	if number, _, _ := dberror.MySQL(err); number == unknownTable {
 		privileges = "PROCESS, and SELECT on performance_schema.data_lock_waits"
 		sessions, err = s.idleSessions(ctx, mysqlIdleSessions(mysqlWaits), s.schema)
+		if err == nil {
+			err = s.DB().ConnPool.QueryRowContext(ctx, "SELECT @@performance_schema").Scan(&showsWaits)
+		}
 	}
 	switch number, _, fromServer := dberror.MySQL(err); {
 	case number == privilegeNeeded, number == tableDenied:
@@ -98,6 +105,12 @@ func (s sqlStore) checkMySQLLocks(ctx context.Context, age time.Duration) ([]fin
 		return []finding{locksUnknown(err)}, nil
 	case err != nil:
 		return nil, err
+	case !showsWaits:
+		return []finding{{
+			Status: severityInfo,
+			Detail: "the server does not show which sessions block others, because performance_schema is off",
+			Remedy: "If messages keep timing out, look for old transactions in information_schema.innodb_trx, and KILL their trx_mysql_thread_id.",
+		}}, nil
 	}
 	return lockFindings(sessions, age, "KILL %d;"), nil
 }
@@ -112,7 +125,7 @@ func (s sqlStore) idleSessions(ctx context.Context, query string, args ...any) (
 	for rows.Next() {
 		var session idleSession
 		var seconds int64
-		if err := rows.Scan(&session.id, &session.user, &session.client, &seconds, &session.blocks); err != nil {
+		if err := rows.Scan(&session.id, &session.user, &session.client, &seconds, &session.blocks, &session.ambiguous); err != nil {
 			return nil, err
 		}
 		session.idle = time.Duration(seconds) * time.Second
@@ -133,8 +146,12 @@ func lockFindings(sessions []idleSession, age time.Duration, endFormat string) (
 			notBlocking++
 			continue
 		}
+		effect := "blocks others"
+		if s.ambiguous {
+			effect = "may block others; the server does not say which holder of shared locks does"
+		}
 		findings = append(findings, problem(
-			fmt.Sprintf("session %d of %s from %s has been idle in a transaction for %s and blocks others", s.id, s.user, s.client, s.idle),
+			fmt.Sprintf("session %d of %s from %s has been idle in a transaction for %s and %s", s.id, s.user, s.client, s.idle, effect),
 			"If its client is gone or frozen, roll it back with: "+fmt.Sprintf(endFormat, s.id)))
 	}
 	if notBlocking > 0 {
