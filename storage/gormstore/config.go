@@ -44,11 +44,6 @@ type Config struct {
 	// It is called concurrently. Defaults to nil; package postgres sets it.
 	Keeps func() bool
 
-	// Pooled, if set, reports whether connections lead to a pooler such as PgBouncer. PostgreSQL's
-	// keepalives then watch only the pooler, so Health.Settings does not count on them to release locks.
-	// It is called concurrently. Defaults to nil, which means unknown; postgres.Open and pgxstore set it.
-	Pooled func() bool
-
 	// InTx, if set, is passed to the driver as the first argument of the statement that
 	// records an outcome in a handler's transaction. Package postgres sets a
 	// pgx.QueryRewriter that fails with SQLSTATE 25P01 outside a transaction, which

@@ -34,7 +34,7 @@ import (
 // newDialect returns a dialect. database is that of the DSN, or empty.
 func newDialect(name, database string, cfg Config) (dialect.Dialect, error) {
 	set := dialect.Settings{Schema: cfg.Schema, Prefix: cfg.prefix(), Database: database, Unprepared: cfg.Unprepared, InTx: cfg.InTx, Keeps: cfg.Keeps}
-	set.Pooled = cfg.Pooled
+	set.Pooled = poolerCheckOf(cfg.Closer)
 	switch name {
 	case "sqlite":
 		return sqlitesql.New(set)

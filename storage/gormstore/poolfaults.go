@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"time"
 
@@ -42,6 +43,17 @@ func (s *Store) mayHideLimit() bool {
 	hasBeenIdle := s.kept.forHandlers.Load()
 	stats := s.sqlDB.Stats()
 	return !hasBeenIdle && stats.MaxOpenConnections == 0 && stats.MaxIdleClosed > 0
+}
+
+// poolerCheckOf returns the function with which the pool of postgres.Open or pgxstore reports a pooler, or nil.
+func poolerCheckOf(closer io.Closer) func() bool {
+	switch pool := closer.(type) {
+	case keptconn.Unhooked:
+		return pool.Pooled
+	case interface{ Pooled() bool }:
+		return pool.Pooled
+	}
+	return nil
 }
 
 // reconnectLimit enforces reconnectInterval. It is safe for concurrent use.

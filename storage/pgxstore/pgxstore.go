@@ -60,7 +60,6 @@ func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
 	conn := d.cfg.ConnConfig
 	store.Closer, store.InTx = d, checked{}
 	store.Keeps = func() bool { return d.direct.Load() && conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement }
-	store.Pooled = d.pooled.Load
 	store.Unprepared = pgx.QueryExecModeCacheDescribe
 	if conn.DescriptionCacheCapacity <= 0 {
 		store.Unprepared = pgx.QueryExecModeExec

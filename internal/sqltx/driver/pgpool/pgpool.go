@@ -77,6 +77,9 @@ func New(conn *pgx.ConnConfig, trace func(next pgx.QueryTracer) pgx.QueryTracer)
 // session of the server for each transaction.
 func (c *Connector) Keeps() bool { return c.keep && c.found.Load() && !c.pooled.Load() }
 
+// Pooled reports whether any connection has led to a pooler.
+func (c *Connector) Pooled() bool { return c.pooled.Load() }
+
 // Reconnect replaces each open connection before its next use.
 func (c *Connector) Reconnect() { c.pool.Moved() }
 

@@ -28,6 +28,8 @@ type Unhooked struct {
 
 	// Reconnect replaces the pool's connections. It is nil unless a hook can give new ones another user.
 	Reconnect func()
+	// Pooled reports whether the connections lead to a pooler. It is nil if the driver cannot tell.
+	Pooled func() bool
 }
 
 // Pool describes a pool with connections of type C.

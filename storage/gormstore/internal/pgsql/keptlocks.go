@@ -22,7 +22,7 @@ type lockLimits struct {
 	unixSocket       bool
 }
 
-// risks takes the function of gormstore.Config.Pooled, which is nil if a pooler would not be detected.
+// risks takes a function that reports a pooler, or nil if one would not be detected.
 func (l lockLimits) risks(pooled func() bool) []string {
 	const remedy = "set idle_in_transaction_session_timeout on the role, below an hour but above the longest pause " +
 		"of any handler or request inside a transaction, because it ends healthy ones too"
