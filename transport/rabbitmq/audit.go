@@ -9,7 +9,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Audit implements transport.Auditor. It reports deliveries that a delivery limit could drop,
+// Audit implements transport.Auditor. Its losses are the queues of groups that had disappeared when they
+// were declared again. Its risks are deliveries that a delivery limit could drop,
 // Watermill's queues beside those of a group, the limits of ordered groups, misspelled keys of routes, and headers
 // that were not sent as properties.
 func (t *Transport) Audit(ctx context.Context) (found transport.Findings) {
@@ -22,6 +23,7 @@ func (t *Transport) Audit(ctx context.Context) (found transport.Findings) {
 		found.Risks = append(found.Risks, risk.(string))
 	}
 	slices.Sort(found.Risks)
+	found.Losses = t.shared.auditor.Losses()
 	return found
 }
 

@@ -17,6 +17,7 @@ const (
 	argType               = "x-queue-type"
 	argSingleActive       = "x-single-active-consumer"
 	argDeliveryLimit      = "x-delivery-limit"
+	argExpires            = "x-expires"
 	argDeadLetterExchange = "x-dead-letter-exchange"
 	argDeadLetterKey      = "x-dead-letter-routing-key"
 )
@@ -100,8 +101,9 @@ func (g *groupQueues) rejectsToRetry() bool {
 }
 
 // declareQueues creates or opens the queues of a group.
-func (c Config) declareQueues(ctx context.Context, co *conn, src transport.Source) (*groupQueues, error) {
-	main, err := c.declareMain(ctx, co, src)
+func (t *Transport) declareQueues(ctx context.Context, co *conn, src transport.Source) (*groupQueues, error) {
+	c := t.cfg
+	main, err := t.declareMainAndReportLoss(ctx, co, src)
 	if err != nil {
 		return nil, err
 	}

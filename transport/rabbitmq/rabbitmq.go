@@ -87,6 +87,8 @@ type shared struct {
 	windows sync.Map // queue to the window that its bodies allow
 	risks   sync.Map // queue to its latest risk
 
+	lastingQueues     sync.Map // set of the declared queues whose disappearance is a loss
+	missingQueues     sync.Map // set of the lasting queues that were not found, and are yet to be created again
 	watermillQueues   sync.Map // see noteWatermillQueues
 	orderRisks        sync.Map // set of sentences about ordered groups
 	auditor           broker.Auditor
@@ -119,7 +121,7 @@ func New(cfg Config) *Transport {
 	return &Transport{cfg: full.forVersion(""), given: cfg, shared: &shared{
 		publish: newPublisher(full, newLink(full, "publish")),
 		consume: newLink(full, "consume"),
-		auditor: broker.Auditor{Interval: 4 * full.RefreshInterval}, // the broker logs each missing queue
+		auditor: broker.Auditor{Logger: full.Logger, Interval: 4 * full.RefreshInterval}, // the broker logs each missing queue
 	}}
 }
 

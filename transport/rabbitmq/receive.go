@@ -37,7 +37,7 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 		return err
 	}
 	for _, p := range parts {
-		if _, err := p.cfg.declareGroup(ctx, c, p.src); err != nil {
+		if _, err := p.declareGroup(ctx, c, p.src); err != nil {
 			return err
 		}
 	}
@@ -106,7 +106,7 @@ func (t *Transport) newReceiver(ctx context.Context, src transport.Source) (*rec
 	if err != nil {
 		return nil, err
 	}
-	queues, err := t.cfg.declareGroup(ctx, c, src)
+	queues, err := t.declareGroup(ctx, c, src)
 	if err != nil {
 		return nil, err
 	}
@@ -374,7 +374,7 @@ func (r *receiver) ensureQueues(ctx context.Context, needed ...queueSpec) error 
 	if err := r.t.cfg.verifyQueues(ctx, r.conn, needed...); closeCause(err) == nil {
 		return classify(err)
 	}
-	queues, err := r.t.cfg.declareQueues(ctx, r.conn, r.src)
+	queues, err := r.t.declareQueues(ctx, r.conn, r.src)
 	if err != nil {
 		return classify(err)
 	}

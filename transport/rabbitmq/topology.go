@@ -101,11 +101,12 @@ func (c Config) declareExchanges(ctx context.Context, co *conn, patterns []strin
 const bindTogether = 10
 
 // declareGroup creates or opens the queues of a group and adds its bindings.
-func (c Config) declareGroup(ctx context.Context, co *conn, src transport.Source) (*groupQueues, error) {
+func (t *Transport) declareGroup(ctx context.Context, co *conn, src transport.Source) (*groupQueues, error) {
+	c := t.cfg
 	if err := c.declareExchanges(ctx, co, src.Topics); err != nil {
 		return nil, err
 	}
-	queues, err := c.declareQueues(ctx, co, src)
+	queues, err := t.declareQueues(ctx, co, src)
 	if err != nil {
 		return nil, classify(err)
 	}

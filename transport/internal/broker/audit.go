@@ -18,6 +18,8 @@ const (
 	LossVisible = time.Hour
 	// maxLosses limits the losses that one audit lists. The log has all.
 	maxLosses = 20
+	// ResendAdvice ends the description of a loss with the commands of the runbook in docs/operating.md.
+	ResendAdvice = "list the missing messages with gocap reconcile, and send them again with gocap replay"
 )
 
 // Auditor remembers losses, and limits how often a broker is inspected.
@@ -78,6 +80,20 @@ func (a *Auditor) Audit(ctx context.Context, inspect func(context.Context) ([]st
 	if due {
 		a.refresh(ctx, limit, inspect)
 	}
+	losses := a.Losses()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	found := transport.Findings{Risks: slices.Clone(a.risks), Losses: losses}
+	for _, risk := range a.risks {
+		if _, ok := a.settings.Load(risk); ok {
+			found.Settings = append(found.Settings, risk)
+		}
+	}
+	return found
+}
+
+// Losses returns the recent losses, without an inspection.
+func (a *Auditor) Losses() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.losses, func(_ string, l loss) bool { return time.Since(l.detected) >= LossVisible })
@@ -89,13 +105,7 @@ func (a *Auditor) Audit(ctx context.Context, inspect func(context.Context) ([]st
 	if more := len(losses) - maxLosses; more > 0 {
 		losses = append(losses[:maxLosses], fmt.Sprintf("the log describes %d more losses", more))
 	}
-	found := transport.Findings{Risks: slices.Clone(a.risks), Losses: losses}
-	for _, risk := range a.risks {
-		if _, ok := a.settings.Load(risk); ok {
-			found.Settings = append(found.Settings, risk)
-		}
-	}
-	return found
+	return losses
 }
 
 // Settings marks risks of an inspection as transport.Findings.Settings, and returns them.
