@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // core is what the transports of all versions have together.
@@ -35,6 +36,9 @@ type core struct {
 	swept    atomic.Int64 // seq up to which messages were examined
 
 	routing routing
+
+	auditor  broker.Auditor
+	groupIDs sync.Map // groupKey to the ID that the group had at its last declaration
 
 	mu         sync.Mutex
 	closed     context.Context //nolint:containedctx // ends when Close is called

@@ -153,6 +153,7 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 	}
 	if err == nil {
 		t.remember(src)
+		t.reportIfRecreated(ctx, src.Group, g.id)
 	}
 	return g, t.classify(err)
 }
@@ -200,8 +201,10 @@ func (t *Transport) Unbind(ctx context.Context, group string, patterns ...string
 }
 
 // DropGroup deletes a group, named as for Unbind, or returns ErrNoGroup. Receivers of
-// other groups delete its messages gradually. A running consumer recreates the group.
+// other groups delete its messages gradually. A running consumer recreates the group,
+// and reports a loss unless it uses this Transport.
 func (t *Transport) DropGroup(ctx context.Context, group string) error {
+	t.groupIDs.Delete(groupKey{t.version, group})
 	return t.remove(ctx, group, func(exec executing) error {
 		return exec(`DELETE FROM `+t.tables.groups+` WHERE version = ? AND name = ?`, t.version, group)
 	})

@@ -71,6 +71,7 @@ func New(cfg Config) *Transport {
 	}
 	c.closed, c.markClosed = context.WithCancel(context.Background()) //nolint:forbidigo // the lifetime of the Transport
 	c.pollBytes.Store(maxTakeBytes)
+	c.auditor.Logger = c.cfg.Logger
 	c.tables = c.cfg.tables()
 	c.dialect = newDialect(c)
 	return &Transport{core: c, version: defaultVersion}
