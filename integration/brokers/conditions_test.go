@@ -39,6 +39,8 @@ type fixture struct {
 	foreign func(t *testing.T) (tr transport.Transport, put func(rawMessage) bool)
 	// rotating returns a broker whose credentials change.
 	rotating func(t *testing.T) rotation
+	// vanishing returns a broker, and a function that deletes what keeps the messages of "order.placed" for group "g".
+	vanishing func(t *testing.T) (open opener, remove func())
 }
 
 // rawMessage is a message of another client. A header name may be repeated.

@@ -30,7 +30,10 @@ import (
 
 // Kafka is never full: it deletes old records, and a broker whose disk is full stops.
 func kafkaFixture() fixture {
-	return fixture{name: "kafka", plain: plainKafka, restricted: restrictedKafka, cluster: changingKafka, foreign: foreignKafka, rotating: rotatingKafka}
+	return fixture{
+		name: "kafka", plain: plainKafka, restricted: restrictedKafka, cluster: changingKafka, foreign: foreignKafka, rotating: rotatingKafka,
+		vanishing: vanishingKafka,
+	}
 }
 
 func kafkaOpener(t *testing.T, cfg kafka.Config) opener {

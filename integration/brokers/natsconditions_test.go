@@ -18,7 +18,7 @@ import (
 
 func natsFixture() fixture {
 	return fixture{
-		name: "nats", rotating: rotatingNATS,
+		name: "nats", rotating: rotatingNATS, vanishing: vanishingNATS,
 		plain: func(t *testing.T) opener {
 			t.Helper()
 			return natsOpener(t, nats.Config{URL: startNATS(t, nil).ClientURL()})

@@ -3,6 +3,7 @@
 package brokers
 
 import (
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -49,6 +50,12 @@ func pulsarFixtures() []fixture {
 	}
 	return []fixture{{
 		name: "pulsar", restricted: restrictedPulsar, foreign: foreignPulsar, rotating: rotatingPulsar,
+		vanishing: func(t *testing.T) (opener, func()) {
+			t.Helper()
+			s := newPulsarSpace(t)
+			open := func(n *network) transport.Transport { return s.open(n, pulsar.Config{RefreshInterval: 5 * refresh}) }
+			return open, func() { s.onTopic(http.MethodDelete, "order.placed/subscription/g.v1?force=true", "") }
+		},
 		plain: func(t *testing.T) opener { t.Helper(); return shared(newPulsarSpace(t)) },
 		small: func(t *testing.T) opener {
 			t.Helper()

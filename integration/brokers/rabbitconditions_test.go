@@ -58,7 +58,7 @@ func startRabbitWith(t *testing.T, users, permissions, policies string) *testenv
 
 func rabbitFixture() fixture {
 	return fixture{
-		name: "rabbitmq", rotating: rotatingRabbit,
+		name: "rabbitmq", rotating: rotatingRabbit, vanishing: vanishingRabbit,
 		plain: func(t *testing.T) opener { t.Helper(); return rabbitOpener(t, rabbitConfig(t)) },
 		restricted: func(t *testing.T) (publisher, consumer transport.Transport) {
 			t.Helper()

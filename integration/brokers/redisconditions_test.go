@@ -26,7 +26,7 @@ const (
 
 func redisFixture() fixture {
 	return fixture{
-		name: "redis", rotating: rotatingRedis,
+		name: "redis", rotating: rotatingRedis, vanishing: vanishingRedis,
 		plain: func(t *testing.T) opener {
 			t.Helper()
 			return redisOpener(t, redis.Config{}, goredis.UniversalOptions{Addrs: []string{runRedis(t, "port", `save ""`)}})

@@ -43,7 +43,7 @@ func rocketMQMatrix() matrixTransport {
 // because their port cannot be bound to loopback; integration/rocketmq loses one of two brokers.
 func rocketMQFixture() fixture {
 	return fixture{
-		name: "rocketmq", restricted: restrictedRocketMQ, foreign: foreignRocketMQ, rotating: rotatingRocketMQ,
+		name: "rocketmq", restricted: restrictedRocketMQ, foreign: foreignRocketMQ, rotating: rotatingRocketMQ, vanishing: vanishingRocketMQ,
 		plain: func(t *testing.T) opener {
 			t.Helper()
 			url := rocketnode.Shared(t).URL(rocketnode.Admin)

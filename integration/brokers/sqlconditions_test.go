@@ -121,6 +121,7 @@ func postgresFixture() fixture {
 	plain := func(t *testing.T) opener { t.Helper(); return postgresOpener(t, harness.NewPostgres(t)) }
 	return fixture{
 		name: "sqlqueue-postgres", plain: plain, restricted: restrictedPostgres, cluster: postgresFailover, rotating: rotatingPostgres,
+		vanishing: vanishingPostgres,
 		foreign: func(t *testing.T) (transport.Transport, func(rawMessage) bool) {
 			t.Helper()
 			return foreignRows(t, plain(t))
@@ -165,6 +166,7 @@ func mariaDBFixture() fixture {
 	plain := func(t *testing.T) opener { t.Helper(); return mariaDBOpener(t, harness.NewMariaDB(t).FormatDSN()) }
 	return fixture{
 		name: "sqlqueue-mariadb", plain: plain, restricted: restrictedMariaDB, cluster: mariaDBFailover, rotating: rotatingMariaDB,
+		vanishing: vanishingMariaDB,
 		small: func(t *testing.T) opener {
 			t.Helper()
 			server := testenv.StartMariaDB(t, "innodb-file-per-table=0", "innodb-data-file-path=ibdata1:12M:autoextend:max:20M", "innodb-autoextend-increment=1")

@@ -12,10 +12,10 @@ import (
 	"github.com/capbus/gocap/transport/sqs"
 )
 
-// sqsFixture has only the slow link and rotation. Package integration/sqs tests permissions and foreign
-// messages, and AWS is never full and shows no leader.
+// sqsFixture has only the slow link, rotation and a deleted queue. Package integration/sqs tests permissions and
+// foreign messages, and AWS is never full and shows no leader.
 func sqsFixture() fixture {
-	return fixture{name: "sqs", rotating: rotatingSQS, plain: func(t *testing.T) opener {
+	return fixture{name: "sqs", rotating: rotatingSQS, vanishing: vanishingSQS, plain: func(t *testing.T) opener {
 		t.Helper()
 		return sqsOpener(t, 0)
 	}}

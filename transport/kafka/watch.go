@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // grace is how long a symptom must last to be reported. Commits follow acknowledgements
@@ -235,7 +236,7 @@ func (w *groupWatch) unreadTopics() (excluded, stalled []string) {
 }
 
 func (w *groupWatch) deletedTopic(name string) string {
-	return fmt.Sprintf("topic %s was deleted; records that group %s had not read are lost", name, w.group)
+	return fmt.Sprintf("topic %s was deleted; records that group %s had not read are lost; %s", name, w.group, broker.ResendAdvice)
 }
 
 func (w *groupWatch) deletedRecords(name string) string {

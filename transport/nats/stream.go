@@ -110,5 +110,5 @@ func (t *Transport) awaitDeletion(ctx context.Context, account *jetstream.Accoun
 }
 
 func (t *Transport) reportReset(ctx context.Context) {
-	t.auditor.Lost(ctx, "stream %s was deleted or rolled back; its unread messages are lost", t.cfg.Stream)
+	t.auditor.Lost(ctx, "stream %s was deleted or rolled back; its unread messages are lost; %s", t.cfg.Stream, broker.ResendAdvice)
 }

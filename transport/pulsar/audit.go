@@ -122,9 +122,9 @@ func (a *audit) checkSubscription(ctx context.Context, s subscription, partition
 	a.expired[s] = expired
 	a.mu.Unlock()
 	if !exists {
-		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog", s.name, s.topic)
+		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog; %s", s.name, s.topic, broker.ResendAdvice)
 	} else if len(deleted) > 0 {
-		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog from the partitions %v", s.name, s.topic, deleted)
+		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog from the partitions %v; %s", s.name, s.topic, deleted, broker.ResendAdvice)
 	}
 	if expired > before { // the count starts again when a broker loads the topic
 		a.auditor.LostMore(ctx, s.topic+"/"+s.name,

@@ -227,7 +227,7 @@ func (t *Transport) createGroups(ctx context.Context, src transport.Source, stre
 		case groups[i] != src.Group:
 			continue
 		case failure == "" && existed[stream]:
-			t.auditor.Lost(ctx, "stream %s or its group %s disappeared and was created again; unread entries may be lost", stream, src.Group)
+			t.auditor.Lost(ctx, "stream %s or its group %s disappeared and was created again; unread entries may be lost; %s", stream, src.Group, broker.ResendAdvice)
 		}
 		t.declared.Store(streamGroup{stream, src.Group}, true)
 		joined = append(joined, stream)

@@ -102,7 +102,7 @@ func (m *member) verify(ctx context.Context, conn *remoting.Conn, q remoting.Que
 
 // rewind reports that a queue has lost its end, and returns an offset before the messages that were stored since.
 func (m *member) rewind(ctx context.Context, conn *remoting.Conn, q remoting.Queue) (int64, error) {
-	m.auditor.Lost(ctx, "RocketMQ has lost the newest messages of queue %s, as after a power failure, a failover or the topic's deletion", q)
+	m.auditor.Lost(ctx, "RocketMQ has lost the newest messages of queue %s, as after a power failure, a failover or the topic's deletion; %s", q, broker.ResendAdvice)
 	m.group.mu.Lock()
 	last, known := m.group.lastRead[q]
 	m.group.mu.Unlock()

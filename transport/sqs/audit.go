@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sns"
 
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // Audit implements transport.Auditor.
@@ -86,7 +87,7 @@ func (t *Transport) inspectSubscription(ctx context.Context, q *queue, topic str
 }
 
 func (t *Transport) lostQueue(ctx context.Context, q *queue) {
-	t.auditor.Lost(ctx, "the queue %s was deleted; requeue the messages that it had, and those that were sent since then", q.name)
+	t.auditor.Lost(ctx, "the queue %s was deleted; requeue the messages that it had, and those that were sent since then: %s", q.name, broker.ResendAdvice)
 }
 
 func (t *Transport) lostSubscription(ctx context.Context, q *queue, topic, when string) {
