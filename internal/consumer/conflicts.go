@@ -28,7 +28,7 @@ type conflictWatch struct {
 func (w *conflictWatch) active() bool { return time.Since(w.warned) < warnFor }
 
 // reviewConflicts warns if conflicts take a quarter of the time of the subscription's workers. Their number
-// alone says little, because a busy subscription with a strict isolation level always has some.
+// alone says little, because a busy subscription can have some without any harm.
 func (rt *route) reviewConflicts(ctx context.Context) {
 	w, totals := &rt.conflicts, rt.runner.Conflicts()
 	elapsed := time.Since(w.since)
@@ -46,7 +46,7 @@ func (rt *route) reviewConflicts(ctx context.Context) {
 	w.warned = time.Now()
 	rt.withdrawWorkersAdvice()
 	rt.group.c.warn(ctx, conflictWarning, rt.LogKey(), fmt.Sprintf("subscription %s of group %s keeps its row locks until its handler returns; "+
-		"write rows in one order, such as by id, or lower its Concurrency; more connections or workers make it worse", rt.Name, rt.Group))
+		"write rows in one order, such as by id, or set subscribe.GlobalConcurrency(1); more connections or workers make it worse", rt.Name, rt.Group))
 }
 
 // warnOfConnections is warn for the advice to add connections. While conflicts occupy the connections that

@@ -2,7 +2,9 @@ package enginetest
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -176,4 +178,48 @@ func TestOccasionalConflictsGetNoWarning(t *testing.T) {
 			t.Errorf("after %d calls, the log is\n%s", calls.Load(), log.String())
 		}
 	})
+}
+
+// serializingStore reports errSerialization as the database's conflict.
+type serializingStore struct{ *memstore.Store }
+
+var errSerialization = errors.New("could not serialize access")
+
+func (serializingStore) IsConflict(err error) bool { return errors.Is(err, errSerialization) }
+
+// Each account has four messages in a row, of which the first to finish makes the others run again.
+func TestConflictsThatLetARivalFinishCauseNoTurns(t *testing.T) {
+	t.Parallel()
+	for name, conflict := range map[string]error{"serialization failure": errSerialization, "optimistic lock": storage.ErrConflict} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				const accounts, perAccount = 600, 4
+				var versions [accounts]atomic.Int64
+				var finished atomic.Int64
+				handler := func(ctx context.Context, number string) error {
+					n, _ := strconv.Atoi(number)
+					if _, err := cap.TxFromContext(ctx); err != nil {
+						return err
+					}
+					version := &versions[n/perAccount]
+					read := version.Load()
+					testrig.Pause(200*time.Millisecond + time.Duration(n%perAccount)*time.Millisecond)
+					if !version.CompareAndSwap(read, read+1) {
+						return conflict
+					}
+					finished.Add(1)
+					return nil
+				}
+				var log testrig.LockedBuffer
+				opts := cap.Options{Storage: serializingStore{testrig.NewStore()}, Logger: log.Logger()}
+				r := testrig.Running(t, opts, subscribe.To("t", handler, subscribe.Concurrency(32)))
+				testrig.PublishNumbers(t, r, "t", accounts*perAccount, 0)
+				testrig.Elapse(time.Minute) // in turns, half of the messages would need four minutes
+				if finished.Load() != accounts*perAccount || log.Has(conflictWarning) {
+					t.Errorf("%d messages have finished, and the log is\n%s", finished.Load(), log.String())
+				}
+			})
+		})
+	}
 }

@@ -2,10 +2,13 @@ package attempt
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 const (
@@ -14,9 +17,12 @@ const (
 	// maxTurn is how long an attempt keeps the others from their turns. Its handler may hang, or may
 	// wait for one of their messages.
 	maxTurn = 10 * time.Second
+
+	postgresDeadlock = "40P01"
+	mysqlDeadlock    = 1213
 )
 
-// Conflicts is what conflicts have cost a subscription since it was created.
+// Conflicts is what the conflicts that prevent progress have cost a subscription since it was created.
 type Conflicts struct {
 	Count int64
 	// Lost is the duration of the attempts that have ended in a conflict, and of the waits for a turn.
@@ -29,25 +35,25 @@ type contention struct {
 	turn  chan struct{} // full while an attempt has its turn
 	count atomic.Int64
 	lost  atomic.Int64 // a time.Duration
+
+	successes atomic.Int64 // of attempts
 }
 
 func newContention() *contention { return &contention{turn: make(chan struct{}, 1)} }
 
-// awaitTurn returns when no other attempt has a turn, or when ctx has ended. The caller must call end.
-func (c *contention) awaitTurn(ctx context.Context) (end func()) {
+// awaitTurn returns when no other attempt has a turn, or when ctx has ended. The context ends with the turn, at
+// the latest when the caller calls end.
+func (c *contention) awaitTurn(ctx context.Context) (_ context.Context, end func()) {
 	begun := time.Now()
 	defer func() { c.lost.Add(int64(time.Since(begun))) }()
 	select {
 	case c.turn <- struct{}{}:
 	case <-ctx.Done():
-		return func() {}
+		return ctx, func() {}
 	}
-	release := sync.OnceFunc(func() { <-c.turn })
-	expiry := time.AfterFunc(maxTurn, release)
-	return func() {
-		expiry.Stop()
-		release()
-	}
+	turn, end := context.WithTimeout(ctx, maxTurn)
+	context.AfterFunc(turn, func() { <-c.turn })
+	return turn, end
 }
 
 // Conflicts returns the subscription's totals.
@@ -58,21 +64,45 @@ func (rt *Runner) Conflicts() Conflicts {
 // attemptInTurn makes an attempt, in a turn if any task needs one. It reports a conflict if mayRepeat allows that.
 func (j *job) attemptInTurn(next, work context.Context, tasks []*task, mayRepeat func() bool) (conflict bool) {
 	contention := j.rt.contention
+	var turn context.Context
 	if slices.ContainsFunc(tasks, (*task).needsTurn) {
-		endTurn := contention.awaitTurn(next)
+		var endTurn func()
+		turn, endTurn = contention.awaitTurn(next)
 		defer endTurn()
 	}
 	a := j.start(next, work, tasks)
 	begun := time.Now()
+	successes := contention.successes.Load()
 	if a == nil || !a.run(mayRepeat()) { //nolint:contextcheck // the attempt has the contexts
 		return false
 	}
+	if !j.rt.preventsProgress(a.conflict, contention.successes.Load() > successes) {
+		return true
+	}
+	took := time.Since(begun)
 	contention.count.Add(1)
-	contention.lost.Add(int64(time.Since(begun)))
+	contention.lost.Add(int64(took))
 	for _, t := range tasks {
 		t.conflicts++
 	}
+	if turn != nil && dberror.Postgres(a.conflict) == postgresDeadlock {
+		// The rivals may have the turns of other instances, and need time without this one to finish.
+		backoff.Sleep(turn, rand.N(maxTurn)) //nolint:gosec // jitter
+	}
 	return true
+}
+
+// preventsProgress reports whether a conflict counts towards turns. One that lets its rival finish does not, because
+// turns would make unrelated messages wait for each other. That is true of a serialization failure. It is assumed
+// of the others if messages have succeeded meanwhile, except for PostgreSQL's deadlocks, which take a second each.
+func (rt *Runner) preventsProgress(conflict error, othersSucceeded bool) bool {
+	if dberror.Postgres(conflict) == postgresDeadlock {
+		return true
+	}
+	number, _, _ := dberror.MySQL(conflict)
+	byDatabase := rt.cfg.Isolator != nil && rt.cfg.Isolator.IsConflict(conflict)
+	isSerializationFailure := byDatabase && number != mysqlDeadlock
+	return !isSerializationFailure && !othersSucceeded
 }
 
 func (t *task) needsTurn() bool { return t.conflicts >= conflictsBeforeTurns }

@@ -31,7 +31,7 @@ type task struct {
 	*engine.Row
 
 	maxBatch  int  // the most rows of its next attempt; a failure lowers it
-	conflicts int  // of its attempts in this job
+	conflicts int  // of its attempts in this job; see preventsProgress
 	done      bool // the executor has it back
 	// handled means that a batch handler has returned result for it without using the transaction.
 	// After a rollback, only its middleware runs again, so the handler's effects are not repeated.
