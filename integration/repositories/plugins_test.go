@@ -28,6 +28,13 @@ func (p countingPool) ExecContext(ctx context.Context, query string, args ...any
 	return p.ConnPool.ExecContext(ctx, query, args...)
 }
 
+func (p countingPool) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error) {
+	if beginner, ok := p.ConnPool.(gorm.TxBeginner); ok {
+		return beginner.BeginTx(ctx, opts)
+	}
+	return nil, gorm.ErrInvalidTransaction
+}
+
 func (*wrappingPlugin) Name() string { return "wrapping" }
 
 func (p *wrappingPlugin) Initialize(db *gorm.DB) error {
@@ -82,7 +89,7 @@ func TestPluginThatWrapsThePoolBesideDBResolver(t *testing.T) {
 
 				before := wrapping.statements.Load()
 				s.commits("writes", func(ctx context.Context) error { return eachKindOfWrite(s.gorm.WithContext(ctx)) }, upTo(5)...)
-				if seen := wrapping.statements.Load() - before; setUp != "dbresolver first" && seen < 6 {
+				if seen := wrapping.statements.Load() - before; setUp != "dbresolver first" && seen < 2 {
 					t.Errorf("the plugin has seen %d statements", seen)
 				}
 				harness.Must(t, eachKindOfWrite(s.gorm.WithContext(t.Context())))
@@ -91,6 +98,10 @@ func TestPluginThatWrapsThePoolBesideDBResolver(t *testing.T) {
 				inArchive := func(ctx context.Context) *gorm.DB { return s.gorm.WithContext(ctx).Clauses(dbresolver.Use("archive")) }
 				s.commits("another database", func(ctx context.Context) error {
 					s.refused("a write", inArchive(ctx).Exec("CREATE TABLE old (n integer)").Error, "another database")
+					s.refused("a new item", creating(1)(inArchive(ctx)), "another database")
+					if setUp != "dbresolver first" { // with that order, gorm's own transactions do not work
+						s.refused("a transaction", inArchive(ctx).Transaction(creating(1)), "NoTx")
+					}
 					s.refused("a read", inArchive(ctx).Raw("SELECT 1").Find(new(int)).Error, "another database")
 					s.refused("a row", inArchive(ctx).Raw("SELECT 1").Row().Scan(new(int)), "another database")
 					return inArchive(cap.ContextWithTx(ctx, cap.NoTx)).Exec("CREATE TABLE IF NOT EXISTS old (n integer)").Error

@@ -104,7 +104,7 @@ func (k *keeper) keepOnHandle(db *gorm.DB) {
 		}
 		statement.ConnPool = handle
 	case *sql.Tx:
-		if PoolOf(pool) != handle && txsession.Owned(pool) == nil {
+		if db.Error == nil && PoolOf(pool) != handle && txsession.Owned(pool) == nil {
 			_ = db.AddError(errors.New("gocap: a gorm plugin has begun a transaction beside that of the context; " + ctxtx.Remedy))
 		}
 	default:
@@ -122,13 +122,9 @@ func (k *keeper) keepRowOnHandle(db *gorm.DB) {
 		return
 	}
 	if rows, _ := db.Get("rows"); rows == false && handleOf(db) != nil {
-		db.Statement.Dest = handleOf(db).QueryRowContext(refusing(db.Statement.Context, err), "SELECT 1")
+		refusing := ctxtx.With(db.Statement.Context, ctxtx.State{Tx: func(context.Context) (any, error) { return nil, err }})
+		db.Statement.Dest = handleOf(db).QueryRowContext(refusing, "SELECT 1")
 	}
-}
-
-// refusing returns a context with which each statement on a ctxpool fails with err.
-func refusing(ctx context.Context, err error) context.Context {
-	return ctxtx.With(ctx, ctxtx.State{Tx: func(context.Context) (any, error) { return nil, err }})
 }
 
 // handleOf returns the ctxpool of a session, or nil.

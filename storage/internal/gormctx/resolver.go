@@ -27,27 +27,28 @@ func (k *keeper) wrapResolver() (bool, error) {
 		return false, nil
 	}
 	k.unwrapped = c.Create().Get(resolverName)
-	wrap := func(resolve func(*gorm.DB), first placement) error {
+	wrap := func(first placement, resolve, correct func(*gorm.DB)) error {
 		if resolve == nil {
 			return nil
 		}
 		return first.Replace(resolverName, func(db *gorm.DB) {
 			resolve(db)
-			k.correctChoice(db)
+			correct(db)
 		})
 	}
 	return true, errors.Join(
-		wrap(c.Create().Get(resolverName), c.Create().Before("*")),
-		wrap(c.Update().Get(resolverName), c.Update().Before("*")),
-		wrap(c.Delete().Get(resolverName), c.Delete().Before("*")),
-		wrap(c.Query().Get(resolverName), c.Query().Before("*")),
-		wrap(c.Row().Get(resolverName), c.Row().Before("*")),
-		wrap(c.Raw().Get(resolverName), c.Raw().Before("*")),
+		wrap(c.Create().Before("*"), c.Create().Get(resolverName), k.keepOnHandle),
+		wrap(c.Update().Before("*"), c.Update().Get(resolverName), k.keepOnHandle),
+		wrap(c.Delete().Before("*"), c.Delete().Get(resolverName), k.keepOnHandle),
+		wrap(c.Query().Before("*"), c.Query().Get(resolverName), k.correctChoice),
+		wrap(c.Row().Before("*"), c.Row().Get(resolverName), k.keepOnHandle),
+		wrap(c.Raw().Before("*"), c.Raw().Get(resolverName), k.keepOnHandle),
 		c.Query().Register(marker, func(*gorm.DB) {}),
 	)
 }
 
-// correctChoice replaces the pool that dbresolver has chosen by one that cannot bypass the context's transaction.
+// correctChoice is keepOnHandle for the callback of queries, which dbresolver's clauses also call. The session
+// may then still get another context, so it refuses nothing yet.
 func (k *keeper) correctChoice(db *gorm.DB) {
 	handle := handleOf(db)
 	if handle == nil {
@@ -74,7 +75,7 @@ func (k *keeper) sourceChooser() func(*gorm.DB) {
 }
 
 // undecidedPool is dbresolver's choice for a session that may still get a context with a transaction.
-// keepOnHandle removes it, so it runs a statement only from within another plugin's wrapper.
+// keepOnHandle removes it, so it runs a query only from within another plugin's wrapper.
 type undecidedPool struct {
 	*sql.DB
 
@@ -101,33 +102,15 @@ func (p undecidedPool) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.T
 	return p.handle.BeginTx(ctx, opts)
 }
 
-// decide returns where a statement runs. If it may not join the context's transaction, the result refuses it.
-func (p undecidedPool) decide(ctx context.Context) (context.Context, *sql.DB) {
+// QueryContext implements gorm.ConnPool. It refuses a query that may not join the context's transaction.
+func (p undecidedPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
 	if ctxtx.From(ctx).Tx == nil {
-		return ctx, p.DB
+		return p.DB.QueryContext(ctx, query, args...)
 	}
 	if err := p.keeper.checkSource(p.session.WithContext(ctx), p.handle); err != nil {
-		return refusing(ctx, err), p.handle
+		return nil, err
 	}
-	return ctx, p.handle
-}
-
-// ExecContext implements gorm.ConnPool.
-func (p undecidedPool) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	ctx, pool := p.decide(ctx)
-	return pool.ExecContext(ctx, query, args...)
-}
-
-// QueryContext implements gorm.ConnPool.
-func (p undecidedPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
-	ctx, pool := p.decide(ctx)
-	return pool.QueryContext(ctx, query, args...)
-}
-
-// QueryRowContext implements gorm.ConnPool.
-func (p undecidedPool) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
-	ctx, pool := p.decide(ctx)
-	return pool.QueryRowContext(ctx, query, args...)
+	return p.handle.QueryContext(ctx, query, args...)
 }
 
 // checkSource returns txsession.ErrForeign if dbresolver keeps the statement's table in another database than the store's.
