@@ -229,6 +229,25 @@ func TestSessionsThatHaveBegunReadOnlyAreReplaced(t *testing.T) {
 	s.wantWritableSessions(t, 5)
 }
 
+func TestWriteInAReadOnlyTransactionReplacesNoSession(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewDSN(t, "mariadb")
+	migrated(t, "mariadb", dsn)
+	s := openSwitchable(t, "mariadb", dsn, login{})
+	s.openSessions(t, 5)
+	before := s.connects.Load()
+	tx, err := s.pool.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+	harness.Must(t, err)
+	if _, err := tx.ExecContext(t.Context(), "DELETE FROM cap_published"); err == nil {
+		t.Error("a read-only transaction has written")
+	}
+	harness.Must(t, tx.Rollback())
+	s.wantWritableSessions(t, 5)
+	if opened := s.connects.Load() - before; opened > 0 {
+		t.Errorf("%d connections were replaced", opened)
+	}
+}
+
 const shortLifetime = 200 * time.Millisecond
 
 // copyOf returns a database with the instances of the given one, and its name.
@@ -267,6 +286,27 @@ func TestHeartbeatsFollowThePoolToACopy(t *testing.T) {
 				harness.Must(t, member.Beat(t.Context()))
 				return instancesIn(t, copied) != before
 			})
+		})
+	}
+}
+
+func TestHeartbeatsKeepAnExpiredConnectionWhileNewOnesAreRefused(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"postgres", "pgx"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			dsn := harness.NewPostgres(t)
+			migrated(t, "postgres", dsn)
+			s := openSwitchable(t, kind, dsn, login{})
+			s.pool.SetConnMaxLifetime(shortLifetime)
+			member, err := s.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Hour})
+			harness.Must(t, err)
+			harness.Must(t, member.Beat(t.Context()))
+			expiry := time.Now().Add(shortLifetime)
+
+			s.login.Store(&login{database: "missing"})
+			testwait.Eventually(t, "the connections expire", func() bool { return time.Now().After(expiry) && s.pool.PingContext(t.Context()) != nil })
+			harness.Must(t, member.Beat(t.Context()))
 		})
 	}
 }

@@ -194,12 +194,7 @@ func (h *heartbeatConn) beat(ctx context.Context, q dialect.Query) (int64, error
 
 // distrust makes the next heartbeat use another connection. It is called when the database does not know a
 // lease as live, which it would not if the heartbeats still went to a server that the pool has left.
-func (h *heartbeatConn) distrust() {
-	if h.native != nil {
-		h.native.CloseHeartbeat()
-	}
-	h.suspect.Store(true)
-}
+func (h *heartbeatConn) distrust() { h.suspect.Store(true) }
 
 // followPool exchanges conn after distrust, or if other connections have reached the pool's lifetime, which
 // does not apply to one that is in use. It keeps conn if the pool has no other in time.

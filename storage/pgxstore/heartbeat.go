@@ -73,8 +73,7 @@ func (h *heartbeat) outsidePool(ctx context.Context, query string, args []any) (
 		return tag.RowsAffected(), err
 	}
 	if conn != nil && h.hasExpired() {
-		closeConn(h.cfg, conn)
-		conn = nil
+		conn = h.replace(ctx, conn)
 	}
 	if conn != nil {
 		first, cancel := share(ctx, 1, 2)
@@ -88,6 +87,19 @@ func (h *heartbeat) outsidePool(ctx context.Context, query string, args []any) (
 	}
 	h.opened = time.Now()
 	return exec(ctx)
+}
+
+// replace closes conn only once it has another, because the server may refuse new connections.
+func (h *heartbeat) replace(ctx context.Context, conn *pgx.Conn) *pgx.Conn {
+	ctx, cancel := share(ctx, 1, 4)
+	defer cancel()
+	other, err := connect(ctx, h.cfg)
+	if err != nil {
+		return conn
+	}
+	closeConn(h.cfg, conn)
+	h.opened = time.Now()
+	return other
 }
 
 // hasExpired applies the pool's lifetime, so that heartbeats follow the pool to another server.

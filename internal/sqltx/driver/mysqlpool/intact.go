@@ -18,6 +18,8 @@ import (
 type txState struct {
 	open    bool // nothing that can end a transaction has happened since BEGIN or the last probe
 	reading bool // rows are open, and may still bring an error
+	// readOnly means that the application has asked for a read-only transaction.
+	readOnly bool
 	// guardDeferred means that the server lacks mysqltx.Guard, and that no statement can have begun another transaction.
 	guardDeferred bool
 	// guardRefused means that the deferred guard could not be set; see refusesSavepoints. That refusal lasts as

@@ -216,7 +216,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, c.failed(err)
 	}
 	c.inTx = true
-	c.state = txState{open: true}
+	c.state = txState{open: true, readOnly: opts.ReadOnly}
 	return &tx{ctx, c, commitguard.Enforce(ctx)}, nil
 }
 
@@ -231,7 +231,8 @@ func (c *conn) answered(err error) error {
 	if !ok {
 		return err
 	}
-	if answer.Number == optionPrevents || answer.Number == readOnlyMode || answer.Number == readOnlyTx {
+	readOnlySession := answer.Number == readOnlyTx && !c.state.readOnly
+	if answer.Number == optionPrevents || answer.Number == readOnlyMode || readOnlySession {
 		c.readOnly = true
 		c.pool.Moved()
 	}
