@@ -153,6 +153,26 @@ func TestDoctorFindsASharedLock(t *testing.T) {
 	}
 }
 
+func TestDoctorIgnoresAWaitForASharedLockInAnotherDatabase(t *testing.T) {
+	t.Parallel()
+	ours, theirs := newAccounts(t, "mariadb"), newAccounts(t, "mariadb")
+	for _, a := range []accounts{ours, theirs} {
+		tx := a.db.Begin()
+		t.Cleanup(func() { tx.Rollback() })
+		harness.Int(t, tx, "SELECT id FROM accounts WHERE id = 1 LOCK IN SHARE MODE")
+	}
+	theirs.update(1)
+	theirs.waitForLocks(impatientDoctor, "KILL")
+	ours.waitForLocks(impatientDoctor, "nothing is waiting now")
+}
+
+func TestDoctorSaysThatPostgresTracksNoSessions(t *testing.T) {
+	t.Parallel()
+	s := shell{t: t, dsn: harness.WithSetting(t, harness.NewPostgres(t), "track_activities", "off")}
+	s.run(0, "migrate up")
+	s.run(0, "doctor").has("info locks", "track_activities is off")
+}
+
 func TestDoctorSaysThatMySQLHidesLockWaits(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

@@ -156,7 +156,7 @@ func (d doctor) examine(ctx context.Context) []finding {
 		name, passed string
 		run          func(context.Context) ([]finding, error)
 	}{
-		{"locks", "no idle transaction blocks others", d.checkLocks}, // first, because the other checks can wait for such a lock
+		{"locks", "nobody waits for the row locks of an idle transaction", d.checkLocks}, // first, because the other checks can wait for such a lock
 		{"privileges", "none is missing", d.db.store.checkPrivileges},
 		{"schema", "the tables are up to date and writable", d.checkSchema},
 		{"instances", "running for every version that has work, and none reports a problem", d.checkInstances},

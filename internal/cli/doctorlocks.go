@@ -44,10 +44,11 @@ const postgresIdleSessions = `SELECT pid, coalesce(usename, ''), coalesce(host(c
 
 func (s sqlStore) checkPostgresLocks(ctx context.Context, age time.Duration) ([]finding, error) {
 	const insufficientPrivilege = "42501"
-	var seesAllRoles bool
+	var seesAllRoles, tracksStates bool
 	sessions, err := s.idleSessions(ctx, postgresIdleSessions)
 	if err == nil {
-		err = s.DB().ConnPool.QueryRowContext(ctx, "SELECT pg_has_role('pg_read_all_stats', 'USAGE')").Scan(&seesAllRoles)
+		err = s.DB().ConnPool.QueryRowContext(ctx, "SELECT pg_has_role('pg_read_all_stats', 'USAGE'), current_setting('track_activities')::bool").
+			Scan(&seesAllRoles, &tracksStates)
 	}
 	switch state := dberror.Postgres(err); {
 	case state == insufficientPrivilege:
@@ -56,6 +57,8 @@ func (s sqlStore) checkPostgresLocks(ctx context.Context, age time.Duration) ([]
 		return []finding{locksUnknown(err)}, nil
 	case err != nil:
 		return nil, err
+	case !tracksStates:
+		return []finding{{Status: severityInfo, Detail: "the server does not show its idle transactions, because track_activities is off"}}, nil
 	}
 	findings := lockFindings(sessions, age, "SELECT pg_terminate_backend(%d);")
 	if !seesAllRoles {
@@ -66,13 +69,13 @@ func (s sqlStore) checkPostgresLocks(ctx context.Context, age time.Duration) ([]
 
 // mysqlIdleSessions takes a query for pairs of a waiting and a blocking transaction. A server can have the
 // databases of other services, so the session, or one that waits for it, must be using this service's.
-// MariaDB gives the id 0 to all transactions that have only shared locks.
+// MariaDB gives the id 0 to all transactions that have only shared locks, so a wait for one counts only if it is this service's.
 func mysqlIdleSessions(waits string) string {
 	return `WITH session AS (
 		SELECT t.trx_id, t.trx_state, t.trx_lock_structs, p.id, p.user, p.host, p.command, p.time, DATABASE() IS NULL OR p.db IN (DATABASE(), ?) AS ours
 		FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id
 	), waits (waiting, blocking) AS (` + waits + `)
-	SELECT s.id, s.user, s.host, s.time, count(waits.blocking) > 0, s.trx_id = 0
+	SELECT s.id, s.user, s.host, s.time, count(CASE WHEN s.trx_id <> 0 OR waiter.ours THEN waits.blocking END) > 0, s.trx_id = 0
 	FROM session s LEFT JOIN waits ON waits.blocking = s.trx_id
 		LEFT JOIN session waiter ON waiter.trx_id = waits.waiting AND waiter.trx_state = 'LOCK WAIT'
 	WHERE s.command = 'Sleep' AND s.trx_lock_structs > 0 AND (s.ours OR waiter.ours AND s.trx_id <> 0)

@@ -40,6 +40,7 @@ type Monitor struct {
 	clockBehindUntil atomic.Pointer[time.Time]
 	storageRisks     atomic.Pointer[[]string]
 	storageDefaults  atomic.Pointer[[]string] // the risky defaults, which are not among storageRisks
+	losses           atomic.Pointer[[]string] // see knownLosses
 }
 
 // Published records that the bus has published a topic.

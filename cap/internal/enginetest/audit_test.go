@@ -142,3 +142,23 @@ func TestAWarningAboutTheDatabaseEndsWithItsCause(t *testing.T) {
 		}
 	})
 }
+
+func TestLossThatHealthFindsIsReportedBeforeTheNextAudit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var deleted atomic.Bool
+		r := testrig.Running(t, cap.Options{Transport: auditedQueue{testrig.NewQueue(), func(context.Context) (found transport.Findings) {
+			if deleted.Load() {
+				found.Losses = []string{"a queue was deleted"}
+			}
+			return found
+		}}})
+		testrig.Elapse(time.Minute)
+		deleted.Store(true)
+		r.Health(t.Context())
+		testrig.Elapse(10 * time.Second)
+		if problems := descriptionOf(t, r).Problems; !testrig.AnyHas(problems, "deleted") {
+			t.Errorf("the problems are %q", problems)
+		}
+	})
+}
