@@ -311,7 +311,8 @@ func (o Options) WithDefaults() Options {
 	o.KeyRun = cmp.Or(o.KeyRun, 1)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
 	if o.MaxInboxBacklog == 0 { // a backlog that stays at this limit must not reach the other, which is a stall
-		o.MaxInboxBacklog, o.MaxOrderedBacklog = 200000, cmp.Or(o.MaxOrderedBacklog, 250000)
+		o.MaxInboxBacklog = 200000
+		o.MaxOrderedBacklog = cmp.Or(o.MaxOrderedBacklog, 250000)
 	}
 	o.MaxOrderedBacklog = cmp.Or(o.MaxOrderedBacklog, max(200000, o.MaxInboxBacklog))
 	o.MaxInFlightBytes = cmp.Or(o.MaxInFlightBytes, 32<<20)

@@ -18,14 +18,17 @@ func WithCloudEvent(e cloudevent.Event, mode cloudevent.Mode) PublishOption {
 		if e.Data != nil {
 			o.fail("WithCloudEvent: the event has Data; the published value is its data")
 		}
-		o.event, o.eventMode = &e, mode
+		o.event = &e
+		o.eventMode = mode
 	}
 }
 
 // wrap returns the body of the message's event, and adds its headers.
 func (o *publishOptions) wrap(topic, dataType string, data []byte, now time.Time) ([]byte, error) {
 	e := *o.event
-	e.ID, e.Type, e.Data = cmp.Or(e.ID, o.id.String()), cmp.Or(e.Type, topic), data
+	e.ID = cmp.Or(e.ID, o.id.String())
+	e.Type = cmp.Or(e.Type, topic)
+	e.Data = data
 	if e.Time.IsZero() {
 		e.Time = now
 	}

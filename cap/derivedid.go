@@ -26,7 +26,10 @@ import (
 // nor with WithID in the same call of Publish or PublishMany.
 func WithDerivedID(name string) PublishOption {
 	name = strings.Clone(name)
-	return func(o *publishOptions) { o.derived, o.derivedName = true, name }
+	return func(o *publishOptions) {
+		o.derived = true
+		o.derivedName = name
+	}
 }
 
 // deriveID applies WithDerivedID. The parts of the id and their order must never change.
@@ -42,7 +45,8 @@ func (o *publishOptions) deriveID(topic string) {
 		if identity.IsForeign(m.Headers) || wire.ArrivedOn(m.Headers) == m.Topic { // its producer may reuse or copy ids
 			digest = wire.ArrivalDigest(m.Headers, m.Body)
 		}
-		o.id, o.given = ids.Derived("handled", o.handled.Group, o.handled.Subscriber, m.Topic, m.ID, digest, topic, o.derivedName), true
+		o.id = ids.Derived("handled", o.handled.Group, o.handled.Subscriber, m.Topic, m.ID, digest, topic, o.derivedName)
+		o.given = true
 	}
 }
 

@@ -72,7 +72,8 @@ func bindArguments(fn reflect.Type, args []any) ([]reflect.Value, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("%s has no parameter for the argument of type %T", fn, arg)
 		}
-		bound[i], free[i] = reflect.ValueOf(arg), nil
+		bound[i] = reflect.ValueOf(arg)
+		free[i] = nil
 	}
 	return bound, nil
 }

@@ -15,7 +15,8 @@ import (
 // Subscribers on another framework handle it however late it is.
 func WithLifetime(d time.Duration) PublishOption {
 	return func(o *publishOptions) {
-		if o.lifetime = d; d <= 0 {
+		o.lifetime = d
+		if d <= 0 {
 			o.fail("WithLifetime: %s is not positive", d)
 		}
 	}

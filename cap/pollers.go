@@ -61,10 +61,14 @@ func (b *Bus) pollOtherVersions(e *engines) {
 		target := pollTarget{renewer: a.renewer, otherVersion: true}
 		onKeys := e.consumer.OnAlsoKeys
 		if a.box == storage.Outbox {
-			target.inFlight, target.rows, target.keys = e.dispatcher.Hand(), e.dispatcher, e.dispatcher
+			target.inFlight = e.dispatcher.Hand()
+			target.rows = e.dispatcher
+			target.keys = e.dispatcher
 			onKeys = e.dispatcher.OnAlsoKeys
 		} else {
-			target.inFlight, target.rows, target.keys = e.consumer.Hand(), inbox, keyTaker{e.consumer, inbox.KeyRoom}
+			target.inFlight = e.consumer.Hand()
+			target.rows = inbox
+			target.keys = keyTaker{e.consumer, inbox.KeyRoom}
 		}
 		a.retry, a.order = b.newPollers(target)
 		onKeys(a.order)

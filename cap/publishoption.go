@@ -64,7 +64,8 @@ func WithID(id string) PublishOption {
 			o.fail("WithID %q: %w; cap.NewID makes one", id, err)
 			return
 		}
-		o.id, o.given = parsed, true
+		o.id = parsed
+		o.given = true
 	}
 }
 

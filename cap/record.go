@@ -169,7 +169,8 @@ func (b *Bus) checkSize(body []byte) error {
 	limit, by := b.opts.MaxBodySize, "Options.MaxBodySize"
 	if b.opts.Transport != nil {
 		if t := b.traits(); t.MaxMessage > 0 && t.MaxMessage < limit {
-			limit, by = t.MaxMessage, "transport "+t.Name
+			limit = t.MaxMessage
+			by = "transport " + t.Name
 		}
 	}
 	if len(body) > limit {

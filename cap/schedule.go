@@ -75,7 +75,8 @@ func parseCalendars(schedules []Schedule) ([]calendar.Calendar, error) {
 	calendars, errs := make([]calendar.Calendar, len(schedules)), []error(nil)
 	for i, s := range schedules {
 		c, field, err := calendar.Parse(s.Cron, s.TimeZone, s.Every)
-		if calendars[i] = c; err != nil {
+		calendars[i] = c
+		if err != nil {
 			errs = append(errs, &FieldError{Field: fmt.Sprintf("Schedules[%d].%s", i, field), Problem: err.Error()})
 		}
 	}
@@ -102,7 +103,8 @@ func (b *Bus) declareSchedules(calendars []calendar.Calendar) error {
 }
 
 func (b *Bus) declaration(s Schedule) (d schedule.Declaration, err error) {
-	if d.Name = s.Name; b.opts.TopicNamePrefix != "" {
+	d.Name = s.Name
+	if b.opts.TopicNamePrefix != "" {
 		d.Name = b.opts.TopicNamePrefix + "." + s.Name
 	}
 	d.Timing = schedule.Timing{Cron: s.Cron, TimeZone: s.TimeZone, Every: s.Every}
@@ -126,7 +128,11 @@ func (b *Bus) declaration(s Schedule) (d schedule.Declaration, err error) {
 	}
 	occurrence := func(id storage.ID, at time.Time) Outgoing {
 		return Outgoing{Topic: s.Topic, Msg: msg, Opts: append(slices.Clip(opts), func(o *publishOptions) {
-			o.id, o.given, o.scheduled, o.zone, o.lifetime = id, true, at, cmp.Or(s.TimeZone, "UTC"), s.Lifetime
+			o.id = id
+			o.given = true
+			o.scheduled = at
+			o.zone = cmp.Or(s.TimeZone, "UTC")
+			o.lifetime = s.Lifetime
 			o.set(transport.HeaderSchedule, d.Name)
 			o.set(transport.HeaderScheduledTime, at.UTC().Format(time.RFC3339Nano))
 		})}
@@ -139,7 +145,9 @@ func (b *Bus) declaration(s Schedule) (d schedule.Declaration, err error) {
 	if s.Lifetime != 0 { // without one, the digest is that of release 0.4.0
 		sum = sha256.Sum256(fmt.Appendf(sum[:], " %d", s.Lifetime))
 	}
-	d.Digest, d.Version, d.Topic = hex.EncodeToString(sum[:12]), b.opts.Version, sample.Topic
+	d.Digest = hex.EncodeToString(sum[:12])
+	d.Version = b.opts.Version
+	d.Topic = sample.Topic
 	d.Publish = func(ctx context.Context, tx storage.Tx, id storage.ID, at time.Time) error {
 		return b.PublishMany(ctx, tx.Value(), occurrence(id, at))
 	}

@@ -105,7 +105,8 @@ func (e *engines) sendCommitted(ctx context.Context, end ending, drain func(cont
 	handling := e.consumer.InWork() > 0
 	e.work.Go(func() { // an adapter that ignores its context must not hold up Stop
 		defer cancel()
-		if drain(ctx); !handling {
+		drain(ctx)
+		if !handling {
 			return
 		}
 		stopReceiving()

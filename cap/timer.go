@@ -41,7 +41,8 @@ var (
 func WithTimer(name string) PublishOption {
 	name = strings.Clone(name)
 	return func(o *publishOptions) {
-		if o.timer = name; name == "" {
+		o.timer = name
+		if name == "" {
 			o.fail("WithTimer: %w", errTimerName)
 		}
 	}

@@ -163,12 +163,14 @@ func (b *Bus) enterTx(ctx context.Context) (_ context.Context, tx Tx, abort func
 	owner, inbox := b, handlercall.InboxVeto(ctx)
 	switch {
 	case own != nil:
-		owner, abort = own.bus, own.veto.Set
+		owner = own.bus
+		abort = own.veto.Set
 	case !isNil(ctx.Value(txKey{})):
 	case b.hasSession(ctx): // it comes first, because a handler may have begun it
 		ctx = ContextWithTx(ctx, ctx)
 	case inbox != nil:
-		owner, abort = BusFromContext(ctx), inbox.Set
+		owner = BusFromContext(ctx)
+		abort = inbox.Set
 	}
 	if owner == nil || !b.sameStorage(owner) {
 		return ctx, nil, nil, errOtherStorage

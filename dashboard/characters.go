@@ -13,7 +13,9 @@ const maxStackedMarks = 6
 // escapeDisruptive writes direction controls and excess combining marks as escapes, so that a
 // message cannot reorder or cover a page. Attributes and text areas keep them, because forms send those back.
 func escapeDisruptive(page []byte) []byte {
-	shown, inTag, marks := make([]byte, 0, len(page)), false, 0
+	shown := make([]byte, 0, len(page))
+	inTag := false
+	marks := 0
 	inTextArea := false
 	for len(page) > 0 {
 		r, size := utf8.DecodeRune(page)

@@ -180,7 +180,8 @@ func (d *Dashboard) isInSubdirectory(r *http.Request) bool {
 	}
 	mux, ok := server.Handler.(*http.ServeMux)
 	if server.Handler == nil {
-		mux, ok = http.DefaultServeMux, true
+		mux = http.DefaultServeMux
+		ok = true
 	}
 	if !ok {
 		return false
@@ -194,9 +195,11 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	allowed, ok := "GET, HEAD", r.Method == http.MethodGet || r.Method == http.MethodHead
 	switch r.page {
 	case "apply":
-		allowed, ok = http.MethodPost, r.Method == http.MethodPost
+		allowed = http.MethodPost
+		ok = r.Method == http.MethodPost
 	case "edit":
-		allowed, ok = allowed+", POST", ok || r.Method == http.MethodPost
+		allowed = allowed + ", POST"
+		ok = ok || r.Method == http.MethodPost
 	}
 	serve := d.pages[r.page]
 	switch {

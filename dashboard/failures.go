@@ -76,12 +76,14 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 	}
 	var all operator.Failures
 	for _, s := range p.Services {
-		p.Partial, p.OutOfTime = p.Partial || s.Older != "", p.OutOfTime || s.outOfTime
+		p.Partial = p.Partial || s.Older != ""
+		p.OutOfTime = p.OutOfTime || s.outOfTime
 		for _, found := range s.boxes {
 			all.Add(found)
 		}
 	}
-	p.Groups, p.Rest = all.Groups, all.Rest
+	p.Groups = all.Groups
+	p.Rest = all.Rest
 	return render(d, r, "failures", p)
 }
 
@@ -109,7 +111,8 @@ func (p *failuresPage) read(ctx context.Context, r *request, s *service, filters
 	older, partial := []string{"service", s.Name, "exact", r.Form.Get("exact")}, false
 	for i, found := range results {
 		out.outOfTime = out.outOfTime || found.Partial && limited && found.Total() < operator.MaxGrouped
-		older, partial = append(older, cursorParameter(filters[i].Box), found.Next), partial || found.Partial
+		older = append(older, cursorParameter(filters[i].Box), found.Next)
+		partial = partial || found.Partial
 	}
 	if partial {
 		out.Older = p.Filter.Link("failures", older...)

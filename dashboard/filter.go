@@ -44,7 +44,8 @@ func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error
 		}
 	}
 	if prefix, ok := strings.CutSuffix(f.Topic, "*"); ok {
-		f.Topic, f.TopicPrefix = "", prefix
+		f.Topic = ""
+		f.TopicPrefix = prefix
 	}
 	if err := f.Validate(); err != nil {
 		return f, badRequest("%v", err)

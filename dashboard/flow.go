@@ -24,7 +24,8 @@ type flowNode struct {
 func newNode(title string, row, current *operator.Message) *flowNode {
 	n := &flowNode{Title: title, Row: row}
 	if row != nil {
-		n.Service, n.Current = row.Service, row.Box == current.Box && row.ID == current.ID
+		n.Service = row.Service
+		n.Current = row.Box == current.Box && row.ID == current.ID
 	}
 	return n
 }
@@ -38,7 +39,9 @@ func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 		if d.Received != nil && d.Received.Topic != s.Topic { // another framework has used the id twice
 			group.Title += " · " + d.Received.Topic
 		}
-		group.Service, group.BrokerRetry, group.Stopped = d.Service, d.BrokerRetry, d.Stopped
+		group.Service = d.Service
+		group.BrokerRetry = d.BrokerRetry
+		group.Stopped = d.Stopped
 		for _, effect := range d.Caused {
 			group.Children = append(group.Children, stepNode(effect, current))
 		}

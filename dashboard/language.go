@@ -64,7 +64,8 @@ func (l *language) funcs() template.FuncMap {
 }
 
 func (l *language) translate(text string, args ...any) string {
-	if text = cmp.Or(l.texts[text], text); len(args) == 0 {
+	text = cmp.Or(l.texts[text], text)
+	if len(args) == 0 {
 		return text
 	}
 	return fmt.Sprintf(text, withSeparators(args)...)

@@ -76,7 +76,8 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	var reading sync.WaitGroup
 	reading.Go(func() { related, relatedErr = r.service.op.Related(ctx, m) })
 	err = cmp.Or(p.addAttempts(ctx, r.service.op), p.addFlow(ctx, r))
-	if reading.Wait(); err != nil || relatedErr != nil && !errors.Is(relatedErr, operator.ErrUnsupported) {
+	reading.Wait()
+	if err != nil || relatedErr != nil && !errors.Is(relatedErr, operator.ErrUnsupported) {
 		return cmp.Or(err, relatedErr)
 	}
 	p.Related = tableOf(slices.DeleteFunc(related.Messages, func(other *operator.Message) bool { return p.Flow != nil && p.Flow.has(other.MessageID) }))
@@ -112,7 +113,8 @@ func (p *messagePage) addFlow(ctx context.Context, r *request) error {
 	} else if err != nil {
 		return err
 	}
-	p.Flow, p.PartialFlow = stepNode(flow.Root, p.Message.Message), flow.Partial
+	p.Flow = stepNode(flow.Root, p.Message.Message)
+	p.PartialFlow = flow.Partial
 	return r.report(flow.Failed)
 }
 

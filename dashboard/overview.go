@@ -49,8 +49,13 @@ func (s *summary) add(o summary) {
 	t := &s.Total
 	t.Scheduled, t.Delayed, t.Retrying = t.Scheduled.Plus(o.Total.Scheduled), t.Delayed.Plus(o.Total.Delayed), t.Retrying.Plus(o.Total.Retrying)
 	t.Failed, t.Held, t.Age = t.Failed.Plus(o.Total.Failed), t.Held.Plus(o.Total.Held), max(t.Age, o.Total.Age)
-	s.Unhealthy, s.Attention, s.HasNotes, s.Unchecked = s.Unhealthy || o.Unhealthy, s.Attention || o.Attention, s.HasNotes || o.HasNotes, s.Unchecked || o.Unchecked
-	s.HasBrokerBacklog, s.LowerBounds, s.Limited = s.HasBrokerBacklog || o.HasBrokerBacklog, s.LowerBounds || o.LowerBounds, s.Limited || o.Limited
+	s.Unhealthy = s.Unhealthy || o.Unhealthy
+	s.Attention = s.Attention || o.Attention
+	s.HasNotes = s.HasNotes || o.HasNotes
+	s.Unchecked = s.Unchecked || o.Unchecked
+	s.HasBrokerBacklog = s.HasBrokerBacklog || o.HasBrokerBacklog
+	s.LowerBounds = s.LowerBounds || o.LowerBounds
+	s.Limited = s.Limited || o.Limited
 }
 
 type serviceOverview struct {
@@ -121,7 +126,8 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	census, p.counting = d.census(ctx, r, s)
 	p.Limited = limited && census == nil
 	stats, err := op.WithCensus(census).Stats(ctx)
-	if reading.Wait(); err != nil || historyErr != nil && !errors.Is(historyErr, operator.ErrNoMetadata) {
+	reading.Wait()
+	if err != nil || historyErr != nil && !errors.Is(historyErr, operator.ErrNoMetadata) {
 		return nil, cmp.Or(err, historyErr)
 	}
 	if p.Health == nil || len(p.Health.Sagas) > 0 {
@@ -131,7 +137,8 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	p.Settings = operator.Settings(stats.Instances)
 	if p.Health != nil {
 		p.Settings = slices.Compact(slices.Sorted(slices.Values(append(p.Settings, p.Health.Settings...))))
-		p.Unhealthy, p.Notes = !p.Health.OK, slices.Clone(p.Health.Notes)
+		p.Unhealthy = !p.Health.OK
+		p.Notes = slices.Clone(p.Health.Notes)
 	}
 	for _, note := range operator.Notes(stats.Instances) {
 		if !slices.Contains(p.Notes, note) {
@@ -158,7 +165,8 @@ func (p *serviceOverview) addProblems() {
 	for _, in := range p.Instances {
 		for _, text := range in.Problems {
 			if len(p.Problems) < maxProblemsShown && (p.Health == nil || !slices.Contains(p.Health.Reasons, text)) {
-				p.Problems, p.Attention = append(p.Problems, in.Host+": "+text), true
+				p.Problems = append(p.Problems, in.Host+": "+text)
+				p.Attention = true
 			}
 		}
 	}

@@ -37,7 +37,8 @@ func (d *Dashboard) sagas(ctx context.Context, r *request) error {
 	}
 	p := sagasPage{Sagas: sagas, Statuses: sagastate.Statuses()}
 	if len(sagas) > pageSize {
-		p.Sagas, p.Next = sagas[:pageSize], sagas[pageSize-1].Run
+		p.Sagas = sagas[:pageSize]
+		p.Next = sagas[pageSize-1].Run
 	}
 	if f.After == "" && (f.Status == "" || f.Status == sagastate.NeedsAttention) {
 		if p.Causes, p.MoreSagas, err = r.service.op.SagaCauses(ctx, name); err != nil {

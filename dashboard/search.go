@@ -41,7 +41,8 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	q.AddedFrom, q.AddedBefore = period.AddedFrom, period.AddedBefore
+	q.AddedFrom = period.AddedFrom
+	q.AddedBefore = period.AddedBefore
 	encrypted, err := r.earlierCount("encrypted")
 	if err != nil {
 		return err
@@ -81,7 +82,8 @@ func listOf(m operator.Match, text string) (_ matchList, ok bool) {
 	switch {
 	case m.Field == operator.FieldError, m.Field == operator.FieldCause:
 	case m.Key == text:
-		filter, state = "key", ""
+		filter = "key"
+		state = ""
 	default:
 		return matchList{}, false
 	}

@@ -64,7 +64,8 @@ func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRo
 			f, byID := operator.Filter{Box: box}, map[string]*tableRow{}
 			for _, row := range rows {
 				if id, err := storage.ParseID(row.ID); err == nil && row.Service == s.Name && row.Preview == "" && row.Box == box.String() && row.Bytes <= maxPreviewedBytes {
-					f.IDs, byID[row.ID] = append(f.IDs, id), row
+					f.IDs = append(f.IDs, id)
+					byID[row.ID] = row
 				}
 			}
 			if len(f.IDs) == 0 {
@@ -88,7 +89,8 @@ func preview(body []byte, near string) string {
 	}
 	start, prefix := 0, ""
 	if i := bytes.Index(body, []byte(near)); i > previewBytes/4 {
-		start, prefix = i-previewBytes/8, "…"
+		start = i - previewBytes/8
+		prefix = "…"
 	}
 	part := body[start:min(len(body), start+previewBytes)]
 	if bytes.ContainsFunc(part, isControl) {

@@ -48,7 +48,9 @@ type mapLine struct {
 
 // Path returns the line's SVG path.
 func (l mapLine) Path() string {
-	x, y1, y2 := l.from.X+mapColumnWidth, l.from.Y+mapBoxHeight/2, l.to.Y+mapBoxHeight/2
+	x := l.from.X + mapColumnWidth
+	y1 := l.from.Y + mapBoxHeight/2
+	y2 := l.to.Y + mapBoxHeight/2
 	return fmt.Sprintf("M%d %d C%d %d %d %d %d %d", x, y1, x+mapColumnGap/2, y1, x+mapColumnGap/2, y2, l.to.X, y2)
 }
 
@@ -65,7 +67,8 @@ func drawMap(topics []operator.Topic) mapPage {
 	var publishers, middle, groups []*mapBox
 	for row, t := range byPublisher(topics) {
 		topic := &mapBox{Name: t.Name, IsTopic: true, Idle: len(t.Subscribers) == 0, Link: fmt.Sprint("#topic-", slices.IndexFunc(topics, func(other operator.Topic) bool { return other.Name == t.Name }))}
-		if middle = append(middle, topic); topic.Idle {
+		middle = append(middle, topic)
+		if topic.Idle {
 			p.Unsubscribed = append(p.Unsubscribed, t.Name)
 		}
 		for _, l := range t.Publishers {
@@ -79,7 +82,8 @@ func drawMap(topics []operator.Topic) mapPage {
 	for i, column := range [][]*mapBox{publishers, middle, groups} {
 		slices.SortStableFunc(column, func(a, b *mapBox) int { return cmp.Compare(a.meanRow(), b.meanRow()) })
 		for row, box := range column {
-			box.X, box.Y = i*(mapColumnWidth+mapColumnGap), (2*row+1)*p.Height/(2*len(column))-mapBoxHeight/2
+			box.X = i * (mapColumnWidth + mapColumnGap)
+			box.Y = (2*row+1)*p.Height/(2*len(column)) - mapBoxHeight/2
 		}
 		p.Boxes = append(p.Boxes, column...)
 	}
@@ -105,10 +109,12 @@ func connect(column *[]*mapBox, l operator.Link, row int) *mapBox {
 	}
 	b := (*column)[i]
 	if l.Parked > b.parked { // each topic of a group repeats them
-		b.Failed.Count, b.parked = b.Failed.Count+l.Parked-b.parked, l.Parked
+		b.Failed.Count = b.Failed.Count + l.Parked - b.parked
+		b.parked = l.Parked
 	}
 	b.Failed, b.Retrying, b.Idle, b.topicRows = b.Failed.Plus(l.Failed), b.Retrying.Plus(l.Retrying), b.Idle && !l.Running, append(b.topicRows, row)
-	l.Failed, l.Retrying = b.Failed, b.Retrying
+	l.Failed = b.Failed
+	l.Retrying = b.Retrying
 	b.Link = linkOf(l, "")
 	return b
 }
@@ -141,7 +147,8 @@ func mapLabel(name string) string {
 	const firstWide = 0x2e80 // CJK characters take the room of two letters
 	width := 0
 	for i, r := range name {
-		if width++; r >= firstWide {
+		width++
+		if r >= firstWide {
 			width++
 		}
 		if width > mapLabelWidth {

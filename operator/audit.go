@@ -121,7 +121,8 @@ func (o *Operator) audited(ctx context.Context, a Action, target string, change 
 	} else if r.Done == 0 {
 		retention = min(retention, unchangedRetention)
 	}
-	if e.Finished = true; r.AuditID != "" {
+	e.Finished = true
+	if r.AuditID != "" {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 		defer cancel()
 		if err := save(ctx); err != nil {
@@ -168,7 +169,8 @@ func describeNamed(f Filter, names map[storage.ID]string) string {
 	add("message_id", f.MessageID)
 	add("key", f.Key)
 	add("correlation_id", f.CorrelationID)
-	if add("tenant", f.Tenant); f.Tenant != "" {
+	add("tenant", f.Tenant)
+	if f.Tenant != "" {
 		add("tenant_header", f.TenantHeader)
 	}
 	add("error", f.ErrorText)

@@ -59,7 +59,8 @@ func (r Result) Err() error {
 }
 
 func (r *Result) refuse(id string, why error) {
-	if r.Refused++; len(r.Refusals) < maxRefusals {
+	r.Refused++
+	if len(r.Refusals) < maxRefusals {
 		r.Refusals = append(r.Refusals, Refusal{ID: id, Err: why, Why: why.Error()})
 	}
 }
@@ -344,7 +345,8 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 	}
 	after, _ := parseCursor(b.After) // Bulk.validate has checked it
 	for p := (storage.Page{Limit: bulkPage, Oldest: true, After: after, Unfinished: c.action == ActionGiveUp}); ; {
-		if c.checkpoint(); b.Progress != nil {
+		c.checkpoint()
+		if b.Progress != nil {
 			soFar := *r
 			if b.DryRun {
 				soFar.Next = formatCursor(p.After)

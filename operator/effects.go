@@ -39,7 +39,8 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 			if err != nil {
 				return nil, err
 			}
-			if found = append(found, effects...); deleted {
+			found = append(found, effects...)
+			if deleted {
 				t.mu.Lock()
 				inboxes = append(inboxes, window{cause: w.cause, box: Received, from: w.from})
 				t.mu.Unlock()
@@ -54,7 +55,8 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 		found = append(found, round(ctx, t, func(ctx context.Context, o *Operator) (found []*Message, err error) {
 			for _, w := range inboxes {
 				effects, err := t.scan(ctx, o, w)
-				if found = append(found, effects...); err != nil {
+				found = append(found, effects...)
+				if err != nil {
 					return nil, err
 				}
 			}

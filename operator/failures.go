@@ -78,7 +78,8 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 				g = &FailureGroup{Topic: k.topic, Group: k.group, Subscriber: k.subscriber, Cause: k.cause, Newest: m}
 				groups[k], out.Groups = g, append(out.Groups, g)
 			}
-			g.Count, g.Oldest = g.Count+1, m.AddedAt
+			g.Count = g.Count + 1
+			g.Oldest = m.AddedAt
 			if m.FailedAt.After(g.LastFailed) {
 				g.LastFailed = m.FailedAt
 			}
@@ -87,7 +88,8 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 			break
 		}
 	}
-	out.Partial, out.Next = p.After != "", p.After
+	out.Partial = p.After != ""
+	out.Next = p.After
 	slices.SortStableFunc(out.Groups, largestFirst)
 	return out, nil
 }
@@ -119,7 +121,8 @@ func (f *Failures) Add(older Failures) {
 		f.Rest.add(g.Count, g.Oldest)
 	}
 	f.Groups = slices.Delete(f.Groups, kept, len(f.Groups))
-	f.Partial, f.Next = older.Partial, older.Next
+	f.Partial = older.Partial
+	f.Next = older.Next
 }
 
 // Total returns the number of messages in the groups and in Rest.

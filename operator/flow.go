@@ -172,14 +172,17 @@ func (t *tracer) readInstances(ctx context.Context, o *Operator) error {
 	stopped, err := o.stoppedGroups(ctx, instances)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.instances[o.service], t.stopped[o.service] = instances, stopped
+	t.instances[o.service] = instances
+	t.stopped[o.service] = stopped
 	return err
 }
 
 func (s *Step) add(m *Message) {
-	m.Body, s.Topic = nil, cmp.Or(s.Topic, m.Topic)
+	m.Body = nil
+	s.Topic = cmp.Or(s.Topic, m.Topic)
 	if s.cause == "" {
-		s.cause, s.causeGroup = m.Headers[transport.HeaderCauseID], m.Headers[transport.HeaderCauseGroup]
+		s.cause = m.Headers[transport.HeaderCauseID]
+		s.causeGroup = m.Headers[transport.HeaderCauseGroup]
 	}
 	if m.Box == Published.String() {
 		s.Published = cmp.Or(s.Published, m)

@@ -208,7 +208,8 @@ func (o *Operator) Instances(ctx context.Context) ([]Instance, error) {
 		}
 	}
 	for _, lease := range leases {
-		if reported[lease.Version]--; reported[lease.Version] < 0 {
+		reported[lease.Version]--
+		if reported[lease.Version] < 0 {
 			list = append(list, Instance{Unreported: true, Version: lease.Version})
 		}
 	}

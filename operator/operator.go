@@ -255,7 +255,8 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 	if r.Status == storage.Failed {
 		m.FailedAt = r.UpdatedAt
 	} else if m.State == Succeeded {
-		m.SucceededAt, m.Expired = r.UpdatedAt, r.LastError == storage.ExpiredNote
+		m.SucceededAt = r.UpdatedAt
+		m.Expired = r.LastError == storage.ExpiredNote
 		m.Replaced = r.LastError == storage.ReplacedNote
 	}
 	if m.Held = r.Held(); m.Held {
@@ -265,7 +266,8 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 		m.LastError = ""
 	}
 	if m.Erased = r.Erased; m.Erased {
-		m.Bytes, m.Body = 0, nil
+		m.Bytes = 0
+		m.Body = nil
 	} else if r.Headers != nil {
 		h, err := wire.DecodeHeaders(r.Headers)
 		if err != nil {

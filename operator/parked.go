@@ -68,7 +68,8 @@ func (o *Operator) RetryParked(ctx context.Context, group, messageID string) (Re
 		if found {
 			r.Done = 1
 		} else if err == nil {
-			r.Refused, r.Refusals = 1, []Refusal{{ID: messageID, Err: ErrNotFound, Why: "no parked message has this id"}}
+			r.Refused = 1
+			r.Refusals = []Refusal{{ID: messageID, Err: ErrNotFound, Why: "no parked message has this id"}}
 		}
 		return err
 	})
@@ -104,7 +105,8 @@ func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Re
 	return o.audited(ctx, ActionUnpark, fmt.Sprintf("group=%q", group), func(r *Result, checkpoint func()) error {
 		returned := func(n int) {
 			r.Done += n
-			if checkpoint(); b.Progress != nil {
+			checkpoint()
+			if b.Progress != nil {
 				b.Progress.Report(*r)
 			}
 		}

@@ -44,7 +44,8 @@ func (s Services) EraseSaga(ctx context.Context, name, id string) (total Result,
 	for _, o := range s {
 		for _, saga := range runs {
 			r, err := o.eraseRun(ctx, saga)
-			if total.Done += r.Done; err != nil {
+			total.Done += r.Done
+			if err != nil {
 				return total, err
 			}
 			if r.AuditError != "" {
@@ -87,7 +88,10 @@ func eraseState(s *sagastate.Saga) error {
 	if !s.Status.Finished() { // a conflict has reopened it
 		return ErrSagaUnfinished
 	}
-	s.Erased, s.Data, s.Trace, s.Results = true, nil, nil, nil
+	s.Erased = true
+	s.Data = nil
+	s.Trace = nil
+	s.Results = nil
 	eraseText(&s.Reason)
 	eraseText(&s.Aborted)
 	for _, step := range s.Steps {

@@ -112,7 +112,9 @@ func requestRepair(s *sagastate.Saga, repair sagastate.Repair, step string) erro
 	requested := false
 	for _, st := range s.Steps {
 		if call := st.InFlight(); call != nil && call.Stuck && (step == "" || step == st.Name) {
-			call.Stuck, call.Repair, requested = false, repair, true
+			call.Stuck = false
+			call.Repair = repair
+			requested = true
 		}
 	}
 	conflict := slices.IndexFunc(s.Conflicts, func(c sagastate.Conflict) bool { return !c.Resolved && (step == "" || step == c.Step) })
@@ -203,7 +205,8 @@ func (o *Operator) RetrySagas(ctx context.Context, name, cause string, b Bulk) (
 				b.Progress.Report(*r)
 			}
 			err := s.refusal
-			if checkpoint(); err == nil && !b.DryRun {
+			checkpoint()
+			if err == nil && !b.DryRun {
 				err = o.retryWithCause(ctx, s)
 			}
 			if b.DryRun {

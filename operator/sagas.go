@@ -73,7 +73,8 @@ func (o *Operator) FindSagas(ctx context.Context, f SagaFilter, text string) (fo
 			if err != nil {
 				return nil, 0, fmt.Errorf("operator: search sagas: %w", err)
 			}
-			if f.After = s.Run; pattern.Matches(record.Content) {
+			f.After = s.Run
+			if pattern.Matches(record.Content) {
 				found = append(found, s)
 			} else if envelope.InSaga(s.Data, s.Results) {
 				encrypted++

@@ -83,7 +83,8 @@ func (o *Operator) ScheduleHistories(ctx context.Context, name string, consumers
 		for _, published := range h.Runs {
 			var runs []ScheduleRun
 			for _, inbox := range inboxes {
-				if runs = append(runs, inbox.byMessage[published.MessageID]...); published.Outcome == RunNotInView && inbox.subscribes(h.Topic) {
+				runs = append(runs, inbox.byMessage[published.MessageID]...)
+				if published.Outcome == RunNotInView && inbox.subscribes(h.Topic) {
 					published.Outcome = RunNotStored
 				}
 			}
@@ -124,7 +125,8 @@ func (o *Operator) sentRuns(ctx context.Context, recent []schedule.Run) (runs []
 	l, err := o.List(ctx, f, Page{})
 	for i, r := range runs {
 		if j := slices.IndexFunc(l.Messages, func(m *Message) bool { return m.ID == r.MessageID }); j >= 0 {
-			if runs[i].Message = l.Messages[j]; l.Messages[j].State != Succeeded {
+			runs[i].Message = l.Messages[j]
+			if l.Messages[j].State != Succeeded {
 				runs[i].Outcome = RunNotSent
 			}
 		}

@@ -98,7 +98,9 @@ func (o *Operator) readSchedules(ctx context.Context) (list []Schedule, recent [
 			Instances: row.KeepOwners(live), LastRun: row.Last, LastMessageID: row.LastID, RunRequested: row.RunNow,
 		}
 		if p := row.Pause; p != nil {
-			s.PausedSince, s.PausedBy, s.PauseReason = p.Since, p.Actor, p.Reason
+			s.PausedSince = p.Since
+			s.PausedBy = p.Actor
+			s.PauseReason = p.Reason
 		} else if s.Instances > 0 {
 			s.NextRun = row.NextRun()
 		}

@@ -117,7 +117,8 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 	if err := cmp.Or(outboxErr, err); err != nil {
 		return Stats{}, fmt.Errorf("operator: stats: %w", err)
 	}
-	s.Outbox, s.Groups = outbox[""].Backlog, []GroupStats{}
+	s.Outbox = outbox[""].Backlog
+	s.Groups = []GroupStats{}
 	for _, name := range slices.Sorted(maps.Keys(inbox)) {
 		s.Groups = append(s.Groups, *inbox[name])
 	}
@@ -189,7 +190,8 @@ func (o *Operator) addAges(ctx context.Context, box Box, groups groupSet) error 
 		for _, w := range waiting {
 			g := groups.get(w.Group)
 			g.Held.Count += w.Held
-			g.Age, g.Overdue = max(g.Age, w.Age), max(g.Overdue, w.Overdue)
+			g.Age = max(g.Age, w.Age)
+			g.Overdue = max(g.Overdue, w.Overdue)
 		}
 	}
 	return nil

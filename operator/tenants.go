@@ -54,12 +54,14 @@ func (o *Operator) Tenants(ctx context.Context, f Filter) (_ Tenants, err error)
 				b.Failed++
 			}
 			if !backlog || m.State != Failed {
-				b.Count, b.Oldest = b.Count+1, m.AddedAt
+				b.Count = b.Count + 1
+				b.Oldest = m.AddedAt
 			} else if b.Count == 0 {
 				b.Oldest = m.AddedAt
 			}
 		})
-		if out.Partial = out.Partial || partial; err != nil {
+		out.Partial = out.Partial || partial
+		if err != nil {
 			return Tenants{}, err
 		}
 	}
@@ -77,7 +79,8 @@ func (o *Operator) eachMessage(ctx context.Context, f Filter, visit func(*Messag
 		for _, m := range l.Messages {
 			visit(m)
 		}
-		if p.After = l.Next; err != nil || l.Next == "" || o.scanTime > 0 && time.Since(start) >= o.scanTime {
+		p.After = l.Next
+		if err != nil || l.Next == "" || o.scanTime > 0 && time.Since(start) >= o.scanTime {
 			return l.Next != "", err
 		}
 	}

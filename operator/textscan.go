@@ -42,7 +42,8 @@ func (o *Operator) searchBox(ctx context.Context, q Search, box Box, after curso
 	var scans []*runningScan
 	for _, s := range q.scans(box, &all.Encrypted) {
 		s.name = box.String() + "." + s.name
-		s.filter.AddedFrom, s.filter.AddedBefore = q.AddedFrom, q.AddedBefore
+		s.filter.AddedFrom = q.AddedFrom
+		s.filter.AddedBefore = q.AddedBefore
 		s.page.After = places[s.name]
 		if !continued || s.page.After > 0 {
 			scans = append(scans, &runningScan{scan: s})
@@ -122,7 +123,8 @@ func (o *Operator) advance(ctx context.Context, s *runningScan) (more bool, err 
 		m := o.messageOf(s.filter.Box, row)
 		if match := s.match(m); match.Field != "" {
 			m.Key = cmp.Or(m.Key, m.Headers[transport.HeaderKey])
-			m.Headers, m.Body = nil, nil
+			m.Headers = nil
+			m.Body = nil
 			s.found = append(s.found, match)
 		}
 		if len(s.found) == matchesPerScan && i+1 < len(l.Rows) {

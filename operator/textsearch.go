@@ -102,7 +102,8 @@ func (c cursors) String() string {
 	for service, scans := range c {
 		var places []string
 		for _, name := range slices.Sorted(maps.Keys(scans)) {
-			places, unfinished = append(places, fmt.Sprintf("%s-%d", name, scans[name])), true
+			places = append(places, fmt.Sprintf("%s-%d", name, scans[name]))
+			unfinished = true
 		}
 		values.Set(service, strings.Join(places, " "))
 	}
@@ -193,7 +194,8 @@ type scan struct {
 
 func (q Search) scans(box Box, encrypted *int) []scan {
 	failing := func(field Field, f Filter) scan {
-		f.Box, f.States = box, []State{Failed, Retrying}
+		f.Box = box
+		f.States = []State{Failed, Retrying}
 		return scan{string(field), f, storage.Page{Limit: matchesPerScan}, func(m *Message) Match { return Match{Message: m, Field: field} }}
 	}
 	scans := []scan{failing(FieldError, Filter{ErrorText: q.Text})}

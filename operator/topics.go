@@ -59,7 +59,8 @@ func (s Services) Topics(ctx context.Context) (topics []Topic, failed []ServiceE
 			names = slices.DeleteFunc(slices.Clone(known), func(name string) bool { return !transport.Match(l.topic, name) })
 		}
 		if len(names) == 0 {
-			names, byName[l.topic] = []string{l.topic}, cmp.Or(byName[l.topic], &Topic{Name: l.topic, Publishers: []Link{}})
+			names = []string{l.topic}
+			byName[l.topic] = cmp.Or(byName[l.topic], &Topic{Name: l.topic, Publishers: []Link{}})
 		}
 		for _, name := range names {
 			byName[name].add(l.Link)
@@ -83,7 +84,8 @@ func (t *Topic) add(l Link) {
 	}
 	sum := &(*links)[i]
 	sum.Failed, sum.Retrying = sum.Failed.Plus(l.Failed), sum.Retrying.Plus(l.Retrying)
-	sum.Parked, sum.Running = max(sum.Parked, l.Parked), sum.Running || l.Running
+	sum.Parked = max(sum.Parked, l.Parked)
+	sum.Running = sum.Running || l.Running
 }
 
 // Plus returns the sum of two amounts.

@@ -55,7 +55,8 @@ func (b *breaker) trip(ctx context.Context, err error) bool {
 	b.mu.Lock()
 	was := b.since
 	if was.IsZero() {
-		b.since, b.err = time.Now(), err
+		b.since = time.Now()
+		b.err = err
 	}
 	b.mu.Unlock()
 	if !was.IsZero() {
@@ -88,7 +89,8 @@ func (b *breaker) run(ctx context.Context) {
 			return
 		}
 		b.mu.Lock()
-		b.since, b.err = time.Time{}, nil
+		b.since = time.Time{}
+		b.err = nil
 		b.mu.Unlock()
 		b.onClose(ctx)
 	}

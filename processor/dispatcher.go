@@ -212,7 +212,8 @@ func (d *Dispatcher) onFreed(rs []*engine.Row) {
 			signal(d.keyFree)
 		}
 		d.bytes.Add(-engine.Size(r.Record))
-		if d.topics[r.Topic]--; d.topics[r.Topic] == 0 {
+		d.topics[r.Topic]--
+		if d.topics[r.Topic] == 0 {
 			delete(d.topics, r.Topic)
 		}
 	}

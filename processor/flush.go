@@ -145,7 +145,8 @@ func (d *Dispatcher) pending(ctx context.Context, before time.Time) (bool, error
 		if len(recs) < queue.Limit && !d.retry.cut(recs) {
 			return d.pendingKeys(ctx, lease, waits)
 		}
-		queue.After, queue.Limit = recs[len(recs)-1].Position, max(flushPage, d.cfg.BatchSize)
+		queue.After = recs[len(recs)-1].Position
+		queue.Limit = max(flushPage, d.cfg.BatchSize)
 	}
 }
 

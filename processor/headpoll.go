@@ -26,7 +26,8 @@ type queuePoll struct {
 func pollOfKeys(l *KeyLane, list []*request, depth int) *queuePoll {
 	p := &queuePoll{lane: l, query: storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: depth}, asked: make(map[string]*request, len(list))}
 	for _, a := range list {
-		p.query.Keys, p.asked[a.key] = append(p.query.Keys, a.key), a
+		p.query.Keys = append(p.query.Keys, a.key)
+		p.asked[a.key] = a
 	}
 	return p
 }
@@ -55,14 +56,17 @@ const (
 
 // together returns the first queries that one poll may combine, and how many bytes of their rows it may load.
 func (o *Order) together(polls []*queuePoll) (queries []storage.HeadQuery, loadBytes int) {
-	rows, keys, inVain := 0, 0, 0
+	rows := 0
+	keys := 0
+	inVain := 0
 	for i, p := range polls {
 		rows += len(p.query.Keys)*max(1, p.query.Depth) + p.query.Limit
 		if i > 0 && (rows > readAheadDepth*o.cfg.BatchSize || p.skips() || polls[0].skips() || !o.timedOut.IsZero()) {
 			break
 		}
 		queries = append(queries, p.query)
-		keys, inVain = keys+len(p.query.Keys), inVain+max(0, len(p.query.Keys)-p.lane.Limit)
+		keys = keys + len(p.query.Keys)
+		inVain = inVain + max(0, len(p.query.Keys)-p.lane.Limit)
 	}
 	if inVain > keys/8 { // keys beyond the capacity would be loaded again later
 		return queries, 0
@@ -147,7 +151,8 @@ func (o *Order) choose(number int64, p *queuePoll, rows []storage.Head, sel *sel
 		if h.Owner == number {
 			sel.own = append(sel.own, h.ID)
 		} else {
-			sel.orphans, sel.takenAhead[h.ID] = append(sel.orphans, h.ID), true
+			sel.orphans = append(sel.orphans, h.ID)
+			sel.takenAhead[h.ID] = true
 		}
 	}
 }
@@ -189,7 +194,8 @@ func read(ctx context.Context, lease *engine.Lease, own, orphans []storage.ID, l
 	}
 	for _, rec := range loaded {
 		if missing[rec.ID] {
-			recs, missing[rec.ID] = append(recs, rec), false
+			recs = append(recs, rec)
+			missing[rec.ID] = false
 		}
 	}
 	known := func(id storage.ID) bool { return !missing[id] }

@@ -70,7 +70,8 @@ func (o *Order) requestAgain(p *queuePoll, err error) {
 		case f.what == foreign:
 			next, again = a.again(now, foreignFirst, foreignLast)
 		case f.what == notYet:
-			next.at, next.next = f.at, false
+			next.at = f.at
+			next.next = false
 		default:
 			again = false
 		}

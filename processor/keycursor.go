@@ -40,7 +40,8 @@ func (c *keyCursor) dueWithin() time.Duration {
 func (c *keyCursor) advance(found map[string]finding) {
 	waiting := 0
 	for key, f := range found {
-		if c.after = max(c.after, key); f.dueIn > c.lookahead {
+		c.after = max(c.after, key)
+		if f.dueIn > c.lookahead {
 			waiting++
 		}
 	}
@@ -50,6 +51,7 @@ func (c *keyCursor) advance(found map[string]finding) {
 		c.skips = most && c.plain <= 0
 	case most:
 		c.misses++
-		c.skips, c.plain = false, c.misses
+		c.skips = false
+		c.plain = c.misses
 	}
 }

@@ -256,7 +256,8 @@ func (n *NeedRetry) own(ctx context.Context, lease *engine.Lease, capacity []sto
 		s := n.queue(keyOf(queue))
 		after := s.after
 		if fromStart || s.rescan {
-			after, s.rescan = storage.Position{}, false
+			after = storage.Position{}
+			s.rescan = false
 			if !s.callbackScan.passing(begun) {
 				*s = queueState{turn: s.turn}
 			}

@@ -153,7 +153,8 @@ func (o *Order) arrived(key string) (ends time.Time, more bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	a := o.awaited[key]
-	if a.rows--; a.rows <= 0 {
+	a.rows--
+	if a.rows <= 0 {
 		delete(o.awaited, key)
 		return time.Time{}, false
 	}
@@ -187,7 +188,9 @@ func (o *Order) Final(r *engine.Row) {
 		if more {
 			a.missing, a.ends = true, later(a.ends, ends)
 		}
-		a.next, a.alone, a.took = true, max(0, run.alone-1), time.Since(run.begun)
+		a.next = true
+		a.alone = max(0, run.alone-1)
+		a.took = time.Since(run.begun)
 		if !run.failed {
 			a.succeeded = r.ID
 		}
@@ -228,7 +231,9 @@ func (o *Order) Run(ctx context.Context) {
 func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
 	defer o.lockPolling()()
 	if o.lease != lease {
-		o.lease, o.schedule.start, o.schedule.earliest = lease, time.Time{}, time.Time{}
+		o.lease = lease
+		o.schedule.start = time.Time{}
+		o.schedule.earliest = time.Time{}
 		o.scanning = false
 		clear(o.cursors)
 		o.ahead.clear()
@@ -279,8 +284,11 @@ func (o *Order) begin(queues []KeyLane) {
 		o.schedule.start = until // there is a newer pending-work check by then, or a scan
 		return
 	}
-	o.must, o.scanning = false, true
-	o.begun, o.spent, o.skipped = now, 0, 0
+	o.must = false
+	o.scanning = true
+	o.begun = now
+	o.spent = 0
+	o.skipped = 0
 	for _, l := range queues {
 		key := queueKey{l.Group, l.Subscriber}
 		if _, open := o.cursors[key]; !open && (!l.Rare || o.rounds%rarely == 0) {

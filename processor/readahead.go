@@ -94,7 +94,8 @@ func successors(rows []storage.Head, heads []storage.ID, readable func(storage.H
 	}
 	for i := 1; i < len(rows); i++ {
 		if prev, r := rows[i-1], rows[i]; r.Key == prev.Key && selected[prev.ID] && readable(r) && r.DueIn <= 0 && r.Bytes <= maxBytes {
-			selected[r.ID], before[r.ID] = true, prev.ID
+			selected[r.ID] = true
+			before[r.ID] = prev.ID
 			maxBytes -= r.Bytes
 		}
 	}
@@ -141,7 +142,8 @@ func (a *readAhead) take(prev storage.ID, length int) (recs []*storage.Record) {
 		if !row.poll.Take(row.rec.ID) {
 			break
 		}
-		recs, prev = append(recs, row.rec), row.rec.ID
+		recs = append(recs, row.rec)
+		prev = row.rec.ID
 	}
 	return recs
 }

@@ -40,10 +40,15 @@ func (s *requests) put(a request) bool { return s.putWithin(a, maxRequests) }
 func (s *requests) putWithin(a request, limit int) bool {
 	if was := s.byKey[a.key]; was != nil {
 		if a.ends.After(was.ends) {
-			was.ends, was.wait, was.maxWait = a.ends, a.wait, a.maxWait
+			was.ends = a.ends
+			was.wait = a.wait
+			was.maxWait = a.maxWait
 		}
-		was.missing, was.next, was.took = was.missing || a.missing, was.next || a.next, max(was.took, a.took)
-		was.succeeded, was.alone = cmp.Or(a.succeeded, was.succeeded), max(a.alone, was.alone)
+		was.missing = was.missing || a.missing
+		was.next = was.next || a.next
+		was.took = max(was.took, a.took)
+		was.succeeded = cmp.Or(a.succeeded, was.succeeded)
+		was.alone = max(a.alone, was.alone)
 		if a.at.Before(was.at) {
 			was.at = a.at
 			heap.Fix(&s.order, was.index)

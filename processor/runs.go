@@ -98,7 +98,8 @@ func (o *Order) followers(number int64, l *KeyLane, rows []storage.Head, heads [
 	o.mu.Lock()
 	s := o.state(queueKey{l.Group, l.Subscriber})
 	for _, head := range heads {
-		if bytes -= int(engine.Size(head)); s.busy[head.Key].alone == 0 && !head.Held() {
+		bytes -= int(engine.Size(head))
+		if s.busy[head.Key].alone == 0 && !head.Held() {
 			behind[head.ID] = nil
 		}
 	}
@@ -138,7 +139,8 @@ func (o *Order) free(r *engine.Row, pollAfter bool) (run keyRun, ended bool) {
 		return run, true
 	}
 	run.ids[i] = run.ids[0]
-	run.ids, run.pollAfter = run.ids[1:], run.pollAfter || pollAfter
+	run.ids = run.ids[1:]
+	run.pollAfter = run.pollAfter || pollAfter
 	s.busy[r.Key] = run
 	return run, false
 }

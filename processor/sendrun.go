@@ -39,7 +39,10 @@ func (d *Dispatcher) messages(batch []*engine.Row) (parts []part, msgs []*transp
 			if m, err = message(behind.Record); err != nil {
 				break
 			}
-			msgs, bytes, room, roomBytes = append(msgs, m), bytes+size, room-1, roomBytes-size
+			msgs = append(msgs, m)
+			bytes = bytes + size
+			room = room - 1
+			roomBytes = roomBytes - size
 		}
 		parts = append(parts, part{r, len(msgs) - first})
 	}
@@ -64,7 +67,8 @@ func advance(head *engine.Row, n int, sent, complete []*engine.Row) (_, _ []*eng
 		return sent, complete, head
 	}
 	confirmed, _ := head.Note.(confirmedRows)
-	if head.Note = nil; len(head.Behind) == 0 {
+	head.Note = nil
+	if len(head.Behind) == 0 {
 		return append(sent, head), append(append(complete, confirmed...), head), nil
 	}
 	rows := head.Run()
@@ -72,7 +76,8 @@ func advance(head *engine.Row, n int, sent, complete []*engine.Row) (_, _ []*eng
 	if n == len(rows) {
 		return sent, append(complete, confirmed...), nil
 	}
-	rows[n].Note, rows[n].Behind = confirmed, rows[n+1:]
+	rows[n].Note = confirmed
+	rows[n].Behind = rows[n+1:]
 	return sent, complete, rows[n]
 }
 

@@ -52,7 +52,8 @@ func (t *Trace) send(ctx context.Context, log *ratelog.Logger, msgs []*transport
 	sending, done := ctx, none
 	log.Guard(ctx, "Send", func() {
 		if c, f := t.Send(ctx, msgs); f != nil {
-			sending, done = c, f
+			sending = c
+			done = f
 		} else {
 			sending = c
 		}

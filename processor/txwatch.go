@@ -98,7 +98,8 @@ func (w *Waker) nextToProbe() *openTx {
 		return nil
 	}
 	tx := w.open.queue[0]
-	w.open.queue, w.open.moved = w.open.queue[1:], time.Now()
+	w.open.queue = w.open.queue[1:]
+	w.open.moved = time.Now()
 	if len(w.open.queue) == 0 {
 		signal(w.wake) // schedules those probed so far, in case this one blocks
 	}
@@ -144,7 +145,8 @@ func (w *Waker) listen(n storage.EndNotifier, x Written) {
 func (w *Waker) txEnded(h *notifiedTx, committed bool) {
 	h.mu.Lock()
 	rows := h.rows
-	h.rows, h.over = lookup{}, true
+	h.rows = lookup{}
+	h.over = true
 	h.mu.Unlock()
 	if committed {
 		w.scheduleFetch(rows, fetchFirst, fetchLast, fetchFor)

@@ -97,7 +97,8 @@ func (n *NeedRetry) takeUnowned(ctx context.Context, lease *engine.Lease, capaci
 		n.cfg.TakenOver(ctx, recs)
 	}
 	if len(recs) > 0 {
-		n.quiet, n.taking = false, time.Since(begun)
+		n.quiet = false
+		n.taking = time.Since(begun)
 	}
 	var admitted []*storage.Record
 	read, used := map[queueKey]int{}, map[queueKey]int{}

@@ -89,7 +89,8 @@ func (u *unsent) report() error {
 	now, n := time.Now(), 0
 	for _, f := range u.retries.all() {
 		if now.Before(f.until) {
-			n, retrying = n+1, f.err
+			n = n + 1
+			retrying = f.err
 		}
 	}
 	if n > 0 {
@@ -98,7 +99,8 @@ func (u *unsent) report() error {
 	if u.failures > 0 {
 		failed = fmt.Errorf("%d failed permanently, such as %w", u.failures, u.failure)
 	}
-	u.failures, u.failure = 0, nil
+	u.failures = 0
+	u.failure = nil
 	return errors.Join(retrying, failed)
 }
 

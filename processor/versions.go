@@ -10,7 +10,8 @@ import (
 //
 // Deprecated: This is internal wiring. Use cap.New.
 func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
-	cfg.Keeper, cfg.Taker = renewer, unsignalled{cfg.Taker}
+	cfg.Keeper = renewer
+	cfg.Taker = unsignalled{cfg.Taker}
 	return NewNeedRetry(cfg)
 }
 
@@ -18,7 +19,8 @@ func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
 //
 // Deprecated: This is internal wiring. Use cap.New.
 func NewAlsoOrder(cfg OrderConfig, renewer *engine.Renewer) *Order {
-	cfg.Keeper, cfg.Taker = renewer, unsignalledKeys{cfg.Taker}
+	cfg.Keeper = renewer
+	cfg.Taker = unsignalledKeys{cfg.Taker}
 	return NewOrder(cfg)
 }
 

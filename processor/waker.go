@@ -106,7 +106,9 @@ func (w *Waker) Run(ctx context.Context) {
 		case <-w.wake:
 		case <-ctx.Done():
 			w.mu.Lock()
-			w.closed, w.open, w.fetches = true, openTxs{}, nil
+			w.closed = true
+			w.open = openTxs{}
+			w.fetches = nil
 			w.mu.Unlock()
 			return
 		}
@@ -170,7 +172,9 @@ func (w *Waker) poll(ctx context.Context) {
 func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, n, bytes := time.Now(), 0, 0
+	now := time.Now()
+	n := 0
+	bytes := 0
 	maxBytes := engine.PollBytes(w.d.cfg.MaxInFlightBytes)
 	rest := w.fetches[:0:0]
 	for _, l := range w.fetches {
@@ -240,7 +244,8 @@ func (w *Waker) admit(ctx context.Context, lease *engine.Lease, batch []*lookup)
 			admitted = append(admitted, rec)
 		}
 	}
-	if w.d.Admit(lease, admitted); skipped {
+	w.d.Admit(lease, admitted)
+	if skipped {
 		w.retry.expectSkipped()
 	}
 	return seen, nil
@@ -262,7 +267,8 @@ func (w *Waker) again(batch []*lookup, seen map[storage.ID]bool) {
 		if len(l.ids) == 0 || now.After(l.ends) || w.closed {
 			continue
 		}
-		l.next, l.wait = now.Add(l.wait), min(2*l.wait, l.maxWait)
+		l.next = now.Add(l.wait)
+		l.wait = min(2*l.wait, l.maxWait)
 		w.fetches = append(w.fetches, l)
 	}
 }
@@ -329,5 +335,6 @@ func (l *lookup) sample(limit int) {
 	for i := range ids {
 		ids[n-1-i] = l.ids[len(l.ids)-1-i*(len(l.ids)-1)/max(1, n-1)]
 	}
-	l.ids, l.more = ids, true
+	l.ids = ids
+	l.more = true
 }

@@ -37,7 +37,9 @@ func (t *transition[D]) advance() {
 		s.Status = Completed
 	}
 	if s.Status.Finished() && s.EndedAt.IsZero() { // a conflict reopens a saga that has ended
-		s.EndedAt, s.Results, t.newlyFinished = t.now, nil, true
+		s.EndedAt = t.now
+		s.Results = nil
+		t.newlyFinished = true
 	}
 	t.schedule()
 }
@@ -170,7 +172,8 @@ func (t *transition[D]) send(i int, call *sagastate.Call) {
 		}
 		t.out = append(t.out, cap.Outgoing{Topic: spec.topic, Msg: c})
 	}
-	call.Halted, call.Unsent = false, false
+	call.Halted = false
+	call.Unsent = false
 }
 
 // build returns a command with its payload.

@@ -116,7 +116,8 @@ func (d *driver[D]) handle(ctx context.Context, r reply) error {
 	if err != nil {
 		return err
 	}
-	if tx = d.buffered(ctx, tx); r.Op == opSignal {
+	tx = d.buffered(ctx, tx)
+	if r.Op == opSignal {
 		return d.signal(ctx, tx, r)
 	}
 	step := d.def.stepIndex(r.Step)

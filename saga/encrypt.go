@@ -79,7 +79,8 @@ func convertValues(ctx context.Context, s *sagastate.Saga, convert func(context.
 			return err
 		}
 	}
-	s.Data, s.Results = data, results
+	s.Data = data
+	s.Results = results
 	return nil
 }
 

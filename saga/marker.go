@@ -30,19 +30,24 @@ func (m marker) after(c command) (next marker, run bool) {
 		// A failed action stays failed, because that keeps its marker until the saga reacts.
 		_, failed := m.Failed[sagastate.Action]
 		if run = m.Action == ""; run && !failed && !c.MustSucceed && !c.Deadline.IsZero() && time.Since(c.Deadline) > deadlineSkew {
-			run, first, m.Reason = false, sagastate.Refused, "its deadline had passed by the participant's clock before it could run"
+			run = false
+			first = sagastate.Refused
+			m.Reason = "its deadline had passed by the participant's clock before it could run"
 		}
 	case sagastate.Cancel:
 		first = sagastate.Refused
 	case sagastate.Compensate:
 		run = !m.Compensated && (c.Always || m.Action == sagastate.Succeeded || m.Action == "" && c.ActionSucceeded)
-		if m.Compensated = true; !c.ActionSucceeded || c.Always {
+		m.Compensated = true
+		if !c.ActionSucceeded || c.Always {
 			first = sagastate.Refused
 		}
 	case sagastate.Confirm:
-		run, m.Confirmed = !m.Confirmed, true
+		run = !m.Confirmed
+		m.Confirmed = true
 	}
-	if m.Action = cmp.Or(m.Action, first); c.ValidUntil.After(m.ValidUntil) {
+	m.Action = cmp.Or(m.Action, first)
+	if c.ValidUntil.After(m.ValidUntil) {
 		m.ValidUntil = c.ValidUntil
 	}
 	if run = run && c.Op != opResolve; run {
@@ -58,7 +63,9 @@ func (m marker) done(op sagastate.Op) bool { return sagamarker.Marker(m).Done(op
 func (m marker) reply(c command) (r reply, send bool) {
 	r = reply{Info: c.Info, Outcome: sagastate.Succeeded, Retries: c.Retries}
 	if r.Op = c.operation(); r.Op == sagastate.Action || r.Op == sagastate.Cancel {
-		if r.Outcome, r.Result = m.Action, m.Result; m.Action == sagastate.Refused {
+		r.Outcome = m.Action
+		r.Result = m.Result
+		if m.Action == sagastate.Refused {
 			r.Reason = cmp.Or(m.Reason, "cancelled before it ran")
 		}
 	}
@@ -170,7 +177,8 @@ func (s session) markFailed(ctx context.Context, tx storage.Tx, c command, reaso
 	}
 	m, err := s.lockMarker(ctx, tx, c)
 	if errors.Is(err, errNoMarker) && c.expired() || err == nil && m.isRecreated(c) {
-		failure.Reason, failure.MayHaveRun = errExpired.Error(), true
+		failure.Reason = errExpired.Error()
+		failure.MayHaveRun = true
 		return failure, nil
 	} else if err != nil {
 		return failure, err
@@ -183,6 +191,7 @@ func (s session) markFailed(ctx context.Context, tx storage.Tx, c command, reaso
 	if m.Failed == nil {
 		m.Failed = map[sagastate.Op]int{}
 	}
-	m.Failed[c.Op], m.ValidUntil = max(m.Failed[c.Op], c.Retries), next.ValidUntil
+	m.Failed[c.Op] = max(m.Failed[c.Op], c.Retries)
+	m.ValidUntil = next.ValidUntil
 	return failure, s.updateMarker(ctx, tx, c, m)
 }

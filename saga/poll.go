@@ -59,7 +59,8 @@ func (d *driver[D]) poll(ctx context.Context, replies extension.Subscription, wa
 			} else if !pending.mayConcern(saga.ID, tenant.Header(d.bus.Options().TenantHeader).In(saga.Trace)) {
 				expired = caughtUp
 			}
-			if waiting = waiting || expired.IsZero(); expired.IsZero() && !d.def.hasRequest(saga) {
+			waiting = waiting || expired.IsZero()
+			if expired.IsZero() && !d.def.hasRequest(saga) {
 				return
 			}
 		}

@@ -62,7 +62,9 @@ func (p *probes) receive(m *transport.Message) bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if sent.After(p.caughtUp) {
-			p.caughtUp, p.interval, p.waiting = sent, 0, time.Time{}
+			p.caughtUp = sent
+			p.interval = 0
+			p.waiting = time.Time{}
 			wake(p.arrived)
 		}
 	})
@@ -80,7 +82,8 @@ func (p *probes) due(needed bool, shortest time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !needed {
-		p.interval, p.waiting = 0, time.Time{}
+		p.interval = 0
+		p.waiting = time.Time{}
 	}
 	if !needed || time.Since(p.sent) < max(p.interval, shortest) {
 		return false
@@ -88,7 +91,8 @@ func (p *probes) due(needed bool, shortest time.Duration) bool {
 	if p.waiting.IsZero() {
 		p.waiting = time.Now()
 	}
-	p.sent, p.interval = time.Now(), min(max(2*p.interval, shortest), maxProbeInterval)
+	p.sent = time.Now()
+	p.interval = min(max(2*p.interval, shortest), maxProbeInterval)
 	return true
 }
 

@@ -52,7 +52,8 @@ func sessionOf(ctx context.Context) session {
 
 // handling returns the session for a message, which may be nil.
 func (s session) handling(ctx context.Context, m *cap.Message) session {
-	if s.message = m; m != nil {
+	s.message = m
+	if m != nil {
 		o := s.bus.Options()
 		s.encrypts = o.Encryption.Encrypts() && (envelope.Received(ctx) || o.Encryption.Covers(strings.TrimPrefix(m.Topic, o.TopicNamePrefix+".")))
 	}

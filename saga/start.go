@@ -106,7 +106,8 @@ func (d Definition[D]) start(ctx context.Context, bus *cap.Bus, tx cap.Tx, id st
 	maps.Copy(s.Trace, beginTrace(withTenantOf(ctx, bus, headers), bus, d.replyTopic(), s.Run))
 	t := d.newTransition(bus, s)
 	s.StartedAt = t.now
-	if t.advance(); t.newlyStuck {
+	t.advance()
+	if t.newlyStuck {
 		return false, errors.New(s.Problem())
 	}
 	record, err := t.record(ctx, bus)

@@ -104,7 +104,8 @@ func (t *transition[D]) conflict(i int, problem string) bool {
 	if slices.ContainsFunc(t.saga.Conflicts, func(c sagastate.Conflict) bool { return c.Step == found.Step && c.Problem == problem }) {
 		return false
 	}
-	t.saga.Conflicts, t.newlyStuck = append(t.saga.Conflicts, found), true
+	t.saga.Conflicts = append(t.saga.Conflicts, found)
+	t.newlyStuck = true
 	return true
 }
 
@@ -159,7 +160,8 @@ func (t *transition[D]) applyRepairs() (repaired bool) {
 		if call == nil || call.Repair == "" {
 			continue
 		}
-		call.Ran, repaired = call.HasRun(), true
+		call.Ran = call.HasRun()
+		repaired = true
 		if call.Repair == sagastate.Resolve {
 			t.resolve(i, call)
 		} else {
@@ -178,7 +180,8 @@ func (t *transition[D]) resolve(i int, call *sagastate.Call) {
 		c.Op, c.Resolves, c.ValidUntil, c.Deadline = opResolve, call.Op, t.now.Add(t.def.retention()), time.Time{}
 		t.out = append(t.out, cap.Outgoing{Topic: spec.topic, Msg: c})
 	}
-	if t.end(call, sagastate.Resolved, call.Error); call.Op == sagastate.Cancel && !call.Ran {
+	t.end(call, sagastate.Resolved, call.Error)
+	if call.Op == sagastate.Cancel && !call.Ran {
 		t.abort(i, call)
 	}
 }
@@ -220,7 +223,8 @@ func (t *transition[D]) giveUp(i int, call *sagastate.Call, outcome sagastate.Ou
 		t.stick(call, reason)
 		return
 	}
-	if t.end(call, outcome, reason); t.def.Steps[i].Compensate.isSet() || t.def.Steps[i].Action.awaits {
+	t.end(call, outcome, reason)
+	if t.def.Steps[i].Compensate.isSet() || t.def.Steps[i].Action.awaits {
 		t.abort(i, call)
 	} else {
 		t.begin(i, sagastate.Cancel)
@@ -249,7 +253,8 @@ func (t *transition[D]) stick(call *sagastate.Call, problem string) {
 
 func (t *transition[D]) stickAfterSuccess(call *sagastate.Call, problem string) {
 	t.stick(call, problem)
-	call.Ran, call.Halted = true, false
+	call.Ran = true
+	call.Halted = false
 }
 
 func (t *transition[D]) keepResult(i int, op sagastate.Op, result []byte) error {

@@ -34,7 +34,8 @@ func ToBatch[T any](topic string, fn func(context.Context, []T) error, opts ...O
 	}
 	defaults := func(s *Subscription) {
 		s.beginsTx = handlercall.IsTxWrapper(fn)
-		s.takesBatch, s.batching = true, engine.Batching{Size: 100, Wait: 10 * time.Millisecond}
+		s.takesBatch = true
+		s.batching = engine.Batching{Size: 100, Wait: 10 * time.Millisecond}
 	}
 	return To(topic, join, append([]Option{defaults}, opts...)...)
 }

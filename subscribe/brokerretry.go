@@ -85,7 +85,8 @@ func (s Subscription) together(other Subscription) error {
 	case a == nil || b == nil:
 		with, without := s, other
 		if a == nil {
-			with, without = other, s
+			with = other
+			without = s
 		}
 		return fmt.Errorf("subscription %s has BrokerRetry, and subscription %s does not; all subscriptions of a group must use it, or none: "+
 			"add it to both, or move the new one to another subscribe.Group", with, without)

@@ -32,7 +32,8 @@ func Broadcast(missed func(context.Context)) Option {
 	created := time.Now()
 	return func(s *Subscription) {
 		s.check(missed != nil, "Broadcast: the function for missed messages is nil; give one that drops the cache")
-		s.missed, s.created = missed, created
+		s.missed = missed
+		s.created = created
 	}
 }
 
@@ -96,7 +97,10 @@ func (c *routeBuilder) addFanout(subs []Subscription, routes []consumer.Route) e
 		case !supported:
 			return fmt.Errorf("subscription %s: Broadcast and Replies need storage.Metadata and storage.Operator: %w", s, storage.ErrNoMetadata)
 		case s.awaited:
-			if rt.Announce, rt.Extensions, rt.ReplyCodec = replies.Announce, []extension.Extension{replies}, s.codec; s.codec == nil {
+			rt.Announce = replies.Announce
+			rt.Extensions = []extension.Extension{replies}
+			rt.ReplyCodec = s.codec
+			if s.codec == nil {
 				rt.ReplyCodec = c.Codec
 			}
 		default:
@@ -106,7 +110,8 @@ func (c *routeBuilder) addFanout(subs []Subscription, routes []consumer.Route) e
 				PollInterval: cmp.Or(c.PollInterval, time.Second), Advice: c.Advice,
 				Polling: stages.Stage("polling for " + name), Running: stages.ApplicationStage("handling "+name, rt.Timeout),
 			})
-			rt.Announce, rt.Extensions = b.Announce, []extension.Extension{b}
+			rt.Announce = b.Announce
+			rt.Extensions = []extension.Extension{b}
 		}
 		// Only the database can fail an announcement, so the application's retry settings do not apply.
 		rt.KeepWhole, rt.Policy.Count, rt.Policy.Backoff = fanout.Retention, math.MaxInt32, ExponentialBackoff(100*time.Millisecond, 5*time.Second)

@@ -25,7 +25,8 @@ func (c *routeBuilder) addForwarder(rt *consumer.Route) {
 		if !ok {
 			continue
 		}
-		rt.Announce, rt.KeepWhole = f.Forward, min(c.KeepDone, c.KeepWhole)
+		rt.Announce = f.Forward
+		rt.KeepWhole = min(c.KeepDone, c.KeepWhole)
 		f.UseHeads(func(ctx context.Context, keys []string) ([]storage.Head, error) {
 			lease, err := c.Renewer.Wait(ctx)
 			if err != nil {

@@ -41,7 +41,8 @@ type sharedOrder struct {
 
 func (o sharedOrder) apply(s *Subscription) {
 	s.check(o.name != "", "OrderedWith or Sequential: the name is empty")
-	s.ordered, s.order = true, o
+	s.ordered = true
+	s.order = o
 }
 
 // checkOrder reports options that conflict with an order.

@@ -58,7 +58,8 @@ func (r *Registry) Use() (subs []Subscription, release func(), err error) {
 	if r.inUse {
 		return nil, nil, ErrRegistryInUse
 	}
-	r.inUse, r.accounted = true, len(r.subs)
+	r.inUse = true
+	r.accounted = len(r.subs)
 	return append([]Subscription(nil), r.subs...), func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

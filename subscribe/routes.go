@@ -172,7 +172,8 @@ func (c *routeBuilder) policyOf(s Subscription) engine.Policy {
 		p.Count = s.retryCount
 	}
 	if s.retryInterval > 0 {
-		p.Interval, p.Backoff = s.retryInterval, nil
+		p.Interval = s.retryInterval
+		p.Backoff = nil
 	}
 	if s.backoff != nil {
 		p.Backoff = s.backoff

@@ -26,14 +26,16 @@ func matchWords(pattern, topic []string) bool {
 	for t < len(topic) {
 		switch {
 		case p < len(pattern) && pattern[p] == "#":
-			hash, resume = p, t
+			hash = p
+			resume = t
 			p++
 		case p < len(pattern) && (pattern[p] == "*" || pattern[p] == topic[t]):
 			p++
 			t++
 		case hash >= 0:
 			resume++
-			p, t = hash+1, resume
+			p = hash + 1
+			t = resume
 		default:
 			return false
 		}

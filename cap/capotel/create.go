@@ -32,7 +32,8 @@ func (h *hooks) create(ctx context.Context, msgs []*transport.Message) func(erro
 			writes, write = withSeries(writes, h.series.get(seriesKey{operation: opCreate, topic: m.Topic}))
 		}
 		spans[i] = h.startCreateSpan(ctx, inTrace, write.series, m)
-		if write.messages++; write.exemplar == nil || spans[i].SpanContext().IsSampled() {
+		write.messages++
+		if write.exemplar == nil || spans[i].SpanContext().IsSampled() {
 			write.exemplar = spans[i]
 		}
 	}

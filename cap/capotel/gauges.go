@@ -170,7 +170,8 @@ func (g *gauges) cachedCounts(ctx context.Context) (map[queue]map[operator.State
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.counts, g.countedAt = counts, time.Now()
+	g.counts = counts
+	g.countedAt = time.Now()
 	return counts, nil
 }
 

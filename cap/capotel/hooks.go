@@ -126,7 +126,8 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, func(error)) {
 	start := time.Now()
 	s := h.series.getProcess(info.Message.Topic, info.Group)
-	if s.messages.Add(1); attempt.BatchFromContext(ctx) != nil {
+	s.messages.Add(1)
+	if attempt.BatchFromContext(ctx) != nil {
 		return ctx, nil
 	}
 	ctx, span := h.startProcessSpan(h.extract(ctx, info.Message), s, info)

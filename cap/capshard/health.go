@@ -25,7 +25,8 @@ func (s *Set) Health(ctx context.Context) Health {
 		if err := m.startErr.Load(); err != nil && !h.Running {
 			h.Reasons = append(slices.Clip(h.Reasons), (*err).Error())
 		}
-		joint.OK, joint.Buses[m.name] = joint.OK && h.OK, h
+		joint.OK = joint.OK && h.OK
+		joint.Buses[m.name] = h
 		for _, reason := range h.Reasons {
 			joint.Reasons = append(joint.Reasons, m.name+": "+reason)
 		}

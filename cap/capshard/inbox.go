@@ -65,7 +65,8 @@ func (in *inbox) expect() {
 // serve lets r take offers until its context ends.
 func (in *inbox) serve(r *receiver) {
 	in.mu.Lock()
-	in.receivers, in.expected = append(in.receivers, r), time.Time{}
+	in.receivers = append(in.receivers, r)
+	in.expected = time.Time{}
 	in.mu.Unlock()
 	<-r.ctx.Done()
 	in.mu.Lock()

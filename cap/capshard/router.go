@@ -61,7 +61,8 @@ func newRouters(cfg Config, subs []subscribe.Subscription) map[string]*router {
 			}
 			routers[queue] = r
 		}
-		r.topics, r.ordered = append(r.topics, consumer.WithPrefix(o.TopicNamePrefix, t.Topic)), r.ordered || t.Ordered
+		r.topics = append(r.topics, consumer.WithPrefix(o.TopicNamePrefix, t.Topic))
+		r.ordered = r.ordered || t.Ordered
 		r.unordered = r.unordered && t.Unordered
 	}
 	return routers

@@ -103,7 +103,8 @@ func schedulesOf(tb testing.TB, bus *cap.Bus) ([]schedule.Row, time.Time) {
 		return nil, time.Time{}
 	}
 	check := func(err error) {
-		if tb.Helper(); err != nil {
+		tb.Helper()
+		if err != nil {
 			tb.Fatalf("captest: %v", err)
 		}
 	}

@@ -52,7 +52,8 @@ func readBinary(m *transport.Message, prefix string) (Event, bool) {
 	if !ok {
 		return Event{}, false
 	}
-	e.DataContentType, e.Data = cmp.Or(e.DataContentType, contentTypeOf(m)), m.Body
+	e.DataContentType = cmp.Or(e.DataContentType, contentTypeOf(m))
+	e.Data = m.Body
 	return e, true
 }
 

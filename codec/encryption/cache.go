@@ -140,7 +140,8 @@ func (c *cache) startFetch(name keyName, e *cacheEntry) {
 		if len(result) > 0 {
 			f = <-result
 		}
-		if f.expires = began.Add(c.ttl); f.err != nil {
+		f.expires = began.Add(c.ttl)
+		if f.err != nil {
 			f.expires = time.Now().Add(failureTime)
 			if _, f.err = safeerr.Error(f.err); !errors.Is(f.err, ErrUnknownKey) && !errors.Is(f.err, ErrKeyDestroyed) {
 				f.err = fmt.Errorf("%w: %w", ErrUnavailable, f.err)

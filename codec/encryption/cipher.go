@@ -28,7 +28,8 @@ type shared struct {
 
 // New returns a Cipher without calling the key source. cap.New reports an invalid Config.
 func New(cfg Config) Cipher {
-	cfg.Mode, cfg.CacheTime = cmp.Or(cfg.Mode, Encrypt), cmp.Or(cfg.CacheTime, 5*time.Minute)
+	cfg.Mode = cmp.Or(cfg.Mode, Encrypt)
+	cfg.CacheTime = cmp.Or(cfg.CacheTime, 5*time.Minute)
 	keys := &cache{source: cfg.Keys, ttl: cfg.CacheTime, entries: map[keyName]*cacheEntry{}}
 	return Cipher{mode: cfg.Mode, err: cfg.validate(), shared: &shared{slices.Clone(cfg.Topics), func() *cache { return keys }}}
 }

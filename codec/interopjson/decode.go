@@ -101,7 +101,8 @@ func fieldPath(pointer jsontext.Pointer, t reflect.Type) (path []string) {
 		case reflect.Slice, reflect.Array:
 			t = t.Elem()
 		case reflect.Map:
-			t, step = t.Elem(), "*"
+			t = t.Elem()
+			step = "*"
 		case reflect.Struct:
 			fields := jsonbody.Fields(t)
 			i := slices.IndexFunc(fields, func(f jsonbody.Field) bool { return strings.EqualFold(plain(f.Name), plain(step)) })

@@ -76,7 +76,8 @@ func (c Codec) parseEpoch(text string) (time.Time, error) {
 	}
 	t, unit := time.UnixMilli(n), "ms"
 	if c.EpochUnit == time.Second {
-		t, unit = time.Unix(n, 0), "s"
+		t = time.Unix(n, 0)
+		unit = "s"
 	}
 	if err != nil || t.Unix() < minSeconds || t.Unix() >= maxSeconds {
 		return time.Time{}, expectedError("an epoch time in the years 1 to 9999; check interopjson.Codec.EpochUnit")

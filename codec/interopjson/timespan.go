@@ -47,7 +47,8 @@ func parseTimeSpan(text string) (time.Duration, error) {
 func formatTimeSpan(d time.Duration) (text string) {
 	const day = 24 * time.Hour
 	if d = d.Truncate(100); d < 0 {
-		text, d = "-", -d
+		text = "-"
+		d = -d
 	}
 	if d >= day {
 		text += fmt.Sprintf("%d.", d/day)

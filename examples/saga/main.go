@@ -109,7 +109,8 @@ func run(ctx context.Context, w io.Writer) (err error) {
 		if err != nil {
 			return err
 		}
-		if out.Printf("  => %s", end.Status); end.Reason != "" {
+		out.Printf("  => %s", end.Status)
+		if end.Reason != "" {
 			out.Printf("     %s", end.Reason)
 		}
 	}

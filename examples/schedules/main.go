@@ -36,7 +36,8 @@ type shop struct {
 }
 
 func (s *shop) configure(o *cap.Options) {
-	o.Storage, o.Timers = s.store, true
+	o.Storage = s.store
+	o.Timers = true
 	o.Schedules = []cap.Schedule{{Name: "nightly-report", Cron: "30 2 * * *", TimeZone: "Europe/Berlin", Topic: "report.due"}}
 	o.Subscriptions = []subscribe.Subscription{cartAbandoned.To(s.remind), subscribe.To("report.due", s.report)}
 }

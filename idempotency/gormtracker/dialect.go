@@ -94,7 +94,8 @@ func newDialect(name string, c Config) (*dialect, error) {
 	default:
 		return nil, fmt.Errorf("gormtracker: unknown dialect %q; use sqlite, postgres or mysql", name)
 	}
-	d.table, d.name = where, bare
+	d.table = where
+	d.name = bare
 	if c.Schema != "" {
 		d.locate = ""
 	}

@@ -158,7 +158,8 @@ func (t *Tracker) Purge(ctx context.Context) (int, error) {
 		if err != nil {
 			return deleted, fmt.Errorf("gormtracker: purge: %w", err)
 		}
-		if deleted += int(n); n < batch {
+		deleted += int(n)
+		if n < batch {
 			return deleted, nil
 		}
 	}

@@ -46,7 +46,8 @@ func (a *app) changeCommand(c *change, summary, example string) *cobra.Command {
 		Long:    summary + ".\n\nSelect them by message id or row id, by filters, or by both.\n" + c.warning,
 		Example: fmt.Sprintf("  gocap %s %s --dry-run", c.command, example),
 	}
-	c.noun, c.filter.States = "message", c.states[:1]
+	c.noun = "message"
+	c.filter.States = c.states[:1]
 	if c.defaults != nil {
 		c.filter.States = c.defaults
 	}
@@ -134,7 +135,8 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 			// Most and Through keep the change to what was confirmed, even if more match by now.
 			result, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, Through: s.planned.Through, ConfirmReplay: true, Progress: progress})
 		}
-		if total.add(withPlannedRefusals(result, s.planned)); err != nil {
+		total.add(withPlannedRefusals(result, s.planned))
+		if err != nil {
 			break
 		}
 	}
@@ -147,7 +149,8 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 // withPlannedRefusals adds the refusals of the dry run to a change that stopped before reaching them.
 func withPlannedRefusals(result, planned operator.Result) operator.Result {
 	if result.Refused < planned.Refused {
-		result.Refused, result.Refusals = planned.Refused, planned.Refusals
+		result.Refused = planned.Refused
+		result.Refusals = planned.Refusals
 	}
 	result.AlreadyDue = max(result.AlreadyDue, planned.AlreadyDue)
 	return result
@@ -172,7 +175,8 @@ func (a *app) plan(ctx context.Context, all *services, c *change, ids []string) 
 		if name := s.db.Service(); name != "" && !slices.Contains(c.services, name) {
 			c.services = append(c.services, name)
 		}
-		if total.add(s.planned); c.limit > 0 && total.Done >= c.limit {
+		total.add(s.planned)
+		if c.limit > 0 && total.Done >= c.limit {
 			return steps[:i+1], total, nil
 		}
 	}

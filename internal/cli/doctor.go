@@ -174,8 +174,10 @@ func (d doctor) examine(ctx context.Context) []finding {
 			findings = []finding{{Status: severityOK, Detail: check.passed}}
 		}
 		for _, f := range findings {
-			f.Service, f.Check = d.db.Service(), check.name
-			if all = append(all, f); f.Remedy == schemaRemedy {
+			f.Service = d.db.Service()
+			f.Check = check.name
+			all = append(all, f)
+			if f.Remedy == schemaRemedy {
 				return all // the remaining checks need the tables
 			}
 		}

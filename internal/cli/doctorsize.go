@@ -24,7 +24,8 @@ func (d doctor) checkSize(ctx context.Context) ([]finding, error) {
 	var total int64
 	var largest []string
 	for i, size := range sizes {
-		if total += size.Bytes; i < 3 {
+		total += size.Bytes
+		if i < 3 {
 			largest = append(largest, size.Table+" "+formatBytes(size.Bytes))
 		}
 	}

@@ -118,7 +118,8 @@ func (db database) messages(ctx context.Context, f operator.Filter, first operat
 						return
 					}
 				}
-				page.After, more = listing.Next, listing.Next != ""
+				page.After = listing.Next
+				more = listing.Next != ""
 			}
 		}
 	}

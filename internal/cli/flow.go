@@ -29,10 +29,12 @@ func (a *app) flowCommand() *cobra.Command {
 				return err
 			}
 			s.failed = append(s.failed, flow.Failed...)
-			if flow.Failed = s.failed; a.json {
+			flow.Failed = s.failed
+			if a.json {
 				return a.printJSON(flow)
 			}
-			if a.printStep(flow.Root, rows[0].MessageID, ""); flow.Partial {
+			a.printStep(flow.Root, rows[0].MessageID, "")
+			if flow.Partial {
 				a.notef("The search reached a limit, so there may be more causes or effects.")
 			}
 			return nil
@@ -53,7 +55,8 @@ func (a *app) printStep(step *operator.Step, asked, indent string) {
 	for _, d := range step.Deliveries {
 		outcome := "not in the inbox"
 		if d.Received != nil {
-			if outcome = describeOutcome(d.Received); d.Received.Topic != step.Topic { // another framework has used the id twice
+			outcome = describeOutcome(d.Received)
+			if d.Received.Topic != step.Topic { // another framework has used the id twice
 				outcome += ", with the topic " + d.Received.Topic
 			}
 		} else if d.BrokerRetry {

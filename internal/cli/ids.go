@@ -63,7 +63,8 @@ func (c *change) selectRows(ctx context.Context, db database, ids []string) (s s
 				if c.skips != nil && c.skips(m) {
 					continue
 				}
-				if s.matched[id] = true; !seen[m.ID] {
+				s.matched[id] = true
+				if !seen[m.ID] {
 					seen[m.ID], s.rowIDs[boxOf(m)] = true, append(s.rowIDs[boxOf(m)], rowID)
 				}
 			}
@@ -76,7 +77,8 @@ func (c *change) checkID(id string, selections []selection) error {
 	var rows []*operator.Message
 	var matching []string
 	for _, s := range selections {
-		if rows = append(rows, s.rows[id]...); s.matched[id] {
+		rows = append(rows, s.rows[id]...)
+		if s.matched[id] {
 			matching = append(matching, s.db.Service())
 		}
 	}

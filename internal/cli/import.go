@@ -65,7 +65,8 @@ since an earlier import; the others are imported.`,
 			return fmt.Errorf("CAP's database: %w", err)
 		}
 		defer source.Close() //nolint:errcheck // it was only read
-		cfg.From, cfg.To = source.DB(), target.Store
+		cfg.From = source.DB()
+		cfg.To = target.Store
 		result, err := a.runImport(ctx, cfg)
 		if err != nil {
 			err = fmt.Errorf("%w\nThe import is incomplete; repeat it before the Go service starts", err)
@@ -99,7 +100,9 @@ func (a *app) runImport(ctx context.Context, cfg capimport.Config) (capimport.Re
 		return capimport.Result{}, fmt.Errorf("write the audit log: %w", err)
 	}
 	result, err := capimport.Run(ctx, cfg)
-	e.Finished, e.Result.Done, e.Result.Refused = true, result.Withdrawn, len(result.Refused)
+	e.Finished = true
+	e.Result.Done = result.Withdrawn
+	e.Result.Refused = len(result.Refused)
 	for _, count := range result.Counts {
 		e.Result.Done += count.Imported
 	}

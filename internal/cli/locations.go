@@ -112,7 +112,8 @@ func (a *app) locations() (all []location, err error) {
 	}
 	for i := range all {
 		loc := &all[i]
-		loc.schema, loc.prefix = schemas[loc.service], cmp.Or(prefixes[loc.service], prefixes[""])
+		loc.schema = schemas[loc.service]
+		loc.prefix = cmp.Or(prefixes[loc.service], prefixes[""])
 		if kind := address.Detect(loc.address); len(all) == 1 || kind == address.KindPostgres || kind == address.KindMySQL {
 			loc.schema = cmp.Or(loc.schema, schemas[""])
 		}
@@ -124,7 +125,8 @@ func (a *app) locations() (all []location, err error) {
 func (a *app) perService(all []location, flag string, entries []string, variable string) (map[string]string, error) {
 	named := all[0].service != ""
 	if len(entries) == 0 {
-		if flag, entries = variable, []string{a.env.Getenv(variable)}; named {
+		flag, entries = variable, []string{a.env.Getenv(variable)}
+		if named {
 			entries = strings.Fields(entries[0])
 		}
 	}

@@ -92,7 +92,8 @@ func (r *reconciler) compare(ctx context.Context, publisher, consumer database) 
 			report.SkippedTopics[m.topic]++
 			continue
 		}
-		if report.Compared++; len(differences) == 0 {
+		report.Compared++
+		if len(differences) == 0 {
 			report.Handled++
 		}
 		report.Differences = append(report.Differences, differences...)
@@ -101,7 +102,8 @@ func (r *reconciler) compare(ctx context.Context, publisher, consumer database) 
 }
 
 func (r *reconciler) readOutbox(ctx context.Context, db database) error {
-	r.byID, r.expected = map[string]*trackedMessage{}, map[string]map[string]bool{}
+	r.byID = map[string]*trackedMessage{}
+	r.expected = map[string]map[string]bool{}
 	for row, err := range db.messages(ctx, r.published, operator.Page{Limit: storage.MaxPage, Oldest: true}) {
 		if err != nil {
 			return err
@@ -113,7 +115,8 @@ func (r *reconciler) readOutbox(ctx context.Context, db database) error {
 		if row.State != operator.Succeeded {
 			m.unsent = row
 		}
-		r.messages, r.byID[m.id] = append(r.messages, m), m
+		r.messages = append(r.messages, m)
+		r.byID[m.id] = m
 		if r.expected[m.topic] == nil {
 			r.expected[m.topic] = map[string]bool{}
 		}
@@ -172,7 +175,8 @@ func (r *reconciler) differences(m *trackedMessage) (list []difference) {
 	add := func(kind differenceKind, group string, row *operator.Message) {
 		d := difference{Kind: kind, MessageID: m.id, Topic: m.topic, PublishedAt: m.addedAt, Group: group}
 		if row != nil {
-			d.State, d.LastError = row.State.String(), row.LastError
+			d.State = row.State.String()
+			d.LastError = row.LastError
 		}
 		list = append(list, d)
 	}

@@ -19,7 +19,8 @@ func (a *app) replayCommand() *cobra.Command {
 	c := &change{
 		verb: "replay", pastTense: "Replayed", states: []operator.State{operator.Succeeded},
 		apply: func(op *operator.Operator, ctx context.Context, f operator.Filter, b operator.Bulk) (operator.Result, error) {
-			if b.ForGroup = group; group != "" {
+			b.ForGroup = group
+			if group != "" {
 				check.Do(func() { a.warnOfUnknownGroup(ctx, op, group) })
 			}
 			return op.Replay(ctx, f, b)
@@ -57,7 +58,8 @@ func (a *app) warnOfUnknownGroup(ctx context.Context, op *operator.Operator, gro
 		return
 	}
 	a.notef("Warning: no running instance on this database reports group %q. If the name is misspelled, every group drops the messages.", group)
-	if slices.Sort(groups); len(groups) > 0 {
+	slices.Sort(groups)
+	if len(groups) > 0 {
 		a.notef("The groups here are: %s.", strings.Join(slices.Compact(groups), ", "))
 	}
 }

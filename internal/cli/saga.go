@@ -50,7 +50,8 @@ func (a *app) sagaListCommand() *cobra.Command {
 		for _, s := range sagas {
 			t.add(s.Name, s.ID, string(s.Status), s.Definition, formatTime(s.StartedAt), shorten(cmp.Or(s.Problem(), s.Reason)))
 		}
-		if err = a.print(nonNil(sagas), t); len(sagas) == f.Limit {
+		err = a.print(nonNil(sagas), t)
+		if len(sagas) == f.Limit {
 			a.notef("There may be more; continue with --after %s", sagas[f.Limit-1].Run)
 		}
 		return err
@@ -70,7 +71,8 @@ func (a *app) sagaCausesCommand() *cobra.Command {
 		for _, c := range causes {
 			t.add(strconv.Itoa(c.Count), c.Name, c.Cause)
 		}
-		if err = a.print(nonNil(causes), t); more {
+		err = a.print(nonNil(causes), t)
+		if more {
 			a.notef("Only the newest %d sagas were examined, so counts are lower bounds.", operator.MaxGrouped)
 		}
 		return err

@@ -147,7 +147,8 @@ func (a *app) printSagaRepair(result operator.Result, err error) error {
 	if err != nil {
 		return err
 	}
-	if a.warnOfAuditError(result.AuditError); result.Refused > 0 {
+	a.warnOfAuditError(result.AuditError)
+	if result.Refused > 0 {
 		return exitf(ExitProblems, "nothing was changed: %s", result.Refusals[0].Why)
 	}
 	return a.print(result, table{{"Recorded. The saga continues at its coordinator's next poll."}})

@@ -32,7 +32,8 @@ func (a *app) withServices(f func(ctx context.Context, s *services, args []strin
 			return err
 		}
 		defer s.close()
-		if err = f(ctx, s, args); len(s.failed) == 0 {
+		err = f(ctx, s, args)
+		if len(s.failed) == 0 {
 			return err
 		}
 		var lines []string

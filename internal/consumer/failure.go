@@ -31,7 +31,9 @@ func (cfg *Config) addFailureHandlers() {
 	if len(handlers) == 0 {
 		return
 	}
-	application, withBus, decrypter := cfg.Callback, cfg.Context, cfg.Decrypter
+	application := cfg.Callback
+	withBus := cfg.Context
+	decrypter := cfg.Decrypter
 	// An extension publishes a reply, which must not be repeated whenever the application postpones its callback.
 	// A row that is retried and fails again has another due time, unless it is held.
 	var reported sync.Map // due times in microseconds, by row id

@@ -21,7 +21,8 @@ func (rt *route) addLimiters(of string) {
 			Limit: l, Store: rt.group.c.store.metadata, Name: rt.LogKey(), Lease: cfg.Renewer.Lease(),
 			Queued: func() int { return max(0, rt.pool.queue.Load(rt).Rows/rt.batchSize()-rt.workers()) },
 			Report: func(ctx context.Context, err error, next time.Duration) {
-				if stage.Record(err, next); err != nil {
+				stage.Record(err, next)
+				if err != nil {
 					cfg.Log.Warn(ctx, "claiming permits of a limit failed", rt.LogKey(),
 						slog.String("group", rt.Group), slog.String("subscriber", rt.Name), slog.Any("err", err))
 				}

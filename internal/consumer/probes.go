@@ -44,7 +44,8 @@ func (s *sampler) choose(rows []*storage.Row) *storage.Row {
 		_, s.offset = math.Modf(s.offset + math.Phi)
 		return rows[int(s.offset*float64(len(rows)))]
 	}
-	if s.resumes = false; s.last.seq == 0 {
+	s.resumes = false
+	if s.last.seq == 0 {
 		return rows[0] // the newest is the least likely to resemble those that have opened the breaker
 	}
 	distance := func(r *storage.Row) int64 { return max(r.Position.Seq-s.last.seq, s.last.seq-r.Position.Seq) }
@@ -124,7 +125,8 @@ func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease, s *sam
 	waiting := storage.Filter{Box: storage.Inbox, Version: lease.Version(), Group: rt.Group, Subscriber: rt.Name, States: []storage.State{storage.StateScheduled}}
 	from := s.after
 	page, err := c.store.operator.List(ctx, waiting, storage.Page{After: from, Limit: storage.MaxPage, Unfinished: true})
-	if s.after, s.retry = page.Next, time.Now().Add(rt.Breaker.Interval); err != nil {
+	s.after, s.retry = page.Next, time.Now().Add(rt.Breaker.Interval)
+	if err != nil {
 		return err
 	}
 	rows := slices.DeleteFunc(page.Rows, func(r *storage.Row) bool {
@@ -132,7 +134,8 @@ func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease, s *sam
 	})
 	if len(rows) == 0 {
 		if s.resumes && s.last.page != 0 { // that page may be from an earlier backlog
-			s.after, s.last = 0, sample{}
+			s.after = 0
+			s.last = sample{}
 		} else if s.after == 0 {
 			s.retry = time.Now().Add(rt.Breaker.MaxInterval)
 		}

@@ -92,7 +92,8 @@ func (g *group) state(now time.Time) GroupState {
 func (g *group) recoverLocked(now time.Time) {
 	for r := range g.receivers.begun {
 		if now.Sub(r.since) >= settled {
-			g.receivers.failing, g.receivers.err = time.Time{}, ""
+			g.receivers.failing = time.Time{}
+			g.receivers.err = ""
 		}
 	}
 }
@@ -123,7 +124,8 @@ func (g *group) receiverBegins() (ends func(err error)) {
 func (g *group) received() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.receivers.failing, g.receivers.err = time.Time{}, ""
+	g.receivers.failing = time.Time{}
+	g.receivers.err = ""
 }
 
 // beginRun registers a handler that is about to start. It returns nil if the group is
@@ -146,7 +148,8 @@ func (g *group) continueRun(r *engine.Row) *Run {
 
 func (g *group) addRunLocked(r *engine.Row) *Run {
 	run := &Run{Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, MessageID: r.MessageID, Since: time.Now()}
-	if g.runs[run] = (storage.ID{}); r.Lease != nil {
+	g.runs[run] = (storage.ID{})
+	if r.Lease != nil {
 		g.runs[run] = r.ID
 	}
 	return run

@@ -103,7 +103,8 @@ func (p *turnPoller) pollTenants(ctx context.Context, lease *engine.Lease) (more
 		Depth: depth, Tenants: min(tenantPageSize, 2+tenantPageRows/depth, 8+2*turn.Capacity),
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
-		if at.checked, at.retry = false, time.Now().Add(unsupportedFor); c.noTenants.Swap(new(err)) == nil {
+		at.checked, at.retry = false, time.Now().Add(unsupportedFor)
+		if c.noTenants.Swap(new(err)) == nil {
 			c.cfg.Log.Warn(ctx, "tenants do not take turns", "", slog.Any("err", err))
 		}
 		return false, nil
@@ -111,7 +112,8 @@ func (p *turnPoller) pollTenants(ctx context.Context, lease *engine.Lease) (more
 		return false, err
 	}
 	c.noTenants.Store(nil)
-	if at.checked = true; !turn.Worthwhile() {
+	at.checked = true
+	if !turn.Worthwhile() {
 		return false, nil
 	}
 	from := at.after

@@ -201,7 +201,8 @@ func (p *turnPoller) fetch(
 		switch {
 		case seen[r.Key]:
 		case r.Key != "":
-			keys, seen[r.Key] = append(keys, r.Key), true
+			keys = append(keys, r.Key)
+			seen[r.Key] = true
 		case r.Owner == lease.Number():
 			own = append(own, r.ID)
 		default:
@@ -210,7 +211,8 @@ func (p *turnPoller) fetch(
 	}
 	recs, err := p.read(ctx, lease, own, unowned)
 	recs = slices.DeleteFunc(recs, func(rec *storage.Record) bool { return rec.Final || c.routeOf(rec) != rt || !take(rec) })
-	if admit(lease, recs); err == nil && len(keys) > 0 {
+	admit(lease, recs)
+	if err == nil && len(keys) > 0 {
 		active, err = c.sharing.PollKeys(ctx, lease, rt.keyRoom(max(len(keys), rt.freeTurns())), keys, admit)
 	}
 	return started, active, err

@@ -65,7 +65,8 @@ func (e *Executor) claimRecovered(ctx context.Context, rs []*Row) (refused []*Ro
 		if rec := claimed[r.ID]; rec == nil || rec.Final && (!r.Final || rec.Withdrawn()) {
 			refused = append(refused, r)
 		} else {
-			r.Status, r.Takeovers = rec.Status, rec.Takeovers
+			r.Status = rec.Status
+			r.Takeovers = rec.Takeovers
 		}
 	}
 	return refused

@@ -151,8 +151,10 @@ func NewExecutor(cfg Config) *Executor {
 	}
 	e := &Executor{cfg: cfg, closing: make(chan struct{}), withdrawals: withdrawals{turn: make(chan struct{}, 1)}}
 	e.recorder = newRecorder(cfg.Log, cfg.Batch)
-	e.recorder.enough, e.recorder.inFlight = cfg.Gather, &e.InFlight
-	e.recorder.succeeded, e.onSettled = e.succeeded, e.settled
+	e.recorder.enough = cfg.Gather
+	e.recorder.inFlight = &e.InFlight
+	e.recorder.succeeded = e.succeeded
+	e.onSettled = e.settled
 	e.gate = gate{executor: e, wake: make(chan struct{}, 1), queues: map[queueKey]*recoveryQueue{}, under: map[*Row]struct{}{}}
 	e.callbacks = callbacks{executor: e, wake: make(chan struct{}, 1)}
 	return e
@@ -299,7 +301,8 @@ func (e *Executor) successes(keep time.Duration, rs []*Row) []completion {
 func (e *Executor) succeeded(list []completion) {
 	ids, rs := make([]storage.ID, len(list)), make([]*Row, len(list))
 	for i, x := range list {
-		ids[i], rs[i] = x.row.ID, x.row
+		ids[i] = x.row.ID
+		rs[i] = x.row
 		x.row.Succeeded = true
 		e.gate.ended(x.row)
 		e.report(x.row, x.outcome, true)
@@ -322,7 +325,8 @@ func (e *Executor) settled(r *Row, o storage.Outcome, stored bool) {
 		e.leave(r)
 	case o.Kind == storage.Retry && o.After <= 0:
 		again := *r.Record
-		again.Status, again.Takeovers = storage.Failed, 0
+		again.Status = storage.Failed
+		again.Takeovers = 0
 		if o.Attempt > 0 {
 			again.Retries = o.Attempt
 		}
@@ -330,7 +334,9 @@ func (e *Executor) settled(r *Row, o storage.Outcome, stored bool) {
 		e.start(&Row{Record: &again, Lease: r.Lease, Fresh: r.Fresh})
 	case o.Kind == storage.Fail && o.Callback && e.cfg.Callback != nil:
 		final := *r.Record
-		final.Final, final.Status, final.LastError = !r.holds, storage.Failed, o.Error
+		final.Final = !r.holds
+		final.Status = storage.Failed
+		final.LastError = o.Error
 		if o.Attempt > 0 {
 			final.Retries = o.Attempt
 		}

@@ -65,7 +65,8 @@ func (g *gate) drop() {
 	g.delayed = nil
 	for _, l := range g.queues {
 		waiting = append(append(waiting, l.suspects...), l.isolated...)
-		l.suspects, l.isolated = nil, nil
+		l.suspects = nil
+		l.isolated = nil
 		g.tidy(l)
 	}
 	g.mu.Unlock()

@@ -26,7 +26,8 @@ type gathering struct {
 }
 
 func (g *gathering) add(x completion) {
-	if g.rows++; g.rows == 1 {
+	g.rows++
+	if g.rows == 1 {
 		g.since = time.Now()
 	}
 	g.bytes += Size(x.row.Record)

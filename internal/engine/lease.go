@@ -107,7 +107,8 @@ func (r *Renewer) Lease() time.Duration { return r.inst.Lease }
 // Describe replaces the transport and destination that Join records. It is called
 // before Join.
 func (r *Renewer) Describe(transport, destination string) {
-	r.inst.Transport, r.inst.Destination = transport, destination
+	r.inst.Transport = transport
+	r.inst.Destination = destination
 }
 
 // Rest releases the lease until Resume, so that other instances take over the rows. It

@@ -39,7 +39,8 @@ func (l *line[K]) add(r *Row) {
 		t = &tenantLine{name: r.Tenant}
 		l.tenants[r.Tenant] = t
 	}
-	if l.count(t, r, 1); l.batching.Wait > 0 {
+	l.count(t, r, 1)
+	if l.batching.Wait > 0 {
 		r.arrived = time.Now().Add(-r.Age)
 	}
 	switch {
@@ -106,7 +107,9 @@ func (l *line[K]) take(rs []*Row, t *tenantLine, from *[]*Row, size int, maxByte
 	rows, n := *from, 0
 	for ; n < len(rows) && size > 0; n++ {
 		count, bytes := rows[n].weight()
-		if size, maxBytes = size-count, maxBytes-bytes; n > 0 && (size < 0 || maxBytes < 0 || rows[n].Lease != rows[0].Lease) {
+		size = size - count
+		maxBytes = maxBytes - bytes
+		if n > 0 && (size < 0 || maxBytes < 0 || rows[n].Lease != rows[0].Lease) {
 			break
 		}
 		l.count(t, rows[n], -1)
@@ -116,7 +119,8 @@ func (l *line[K]) take(rs []*Row, t *tenantLine, from *[]*Row, size int, maxByte
 	if *from = rows[n:]; n == len(rows) {
 		*from = nil
 	}
-	if t.retryNext = !t.retryNext; t.slot != nil {
+	t.retryNext = !t.retryNext
+	if t.slot != nil {
 		l.turns.MoveToBack(t.slot)
 	}
 	l.tidy(t)
@@ -131,7 +135,9 @@ func (l *line[K]) trim(lease *Lease, keep map[storage.ID]bool) *Row {
 	for e := l.turns.Back(); e != nil; e = e.Prev() {
 		if t := e.Value.(*tenantLine); longest == nil || t.rows > longest.rows {
 			if rows, i := t.last(lease, keep); rows != nil {
-				longest, from, at = t, rows, i
+				longest = t
+				from = rows
+				at = i
 			}
 		}
 	}
@@ -168,10 +174,14 @@ func (t *tenantLine) last(lease *Lease, keep map[storage.ID]bool) (from *[]*Row,
 // empty removes and returns all rows.
 func (l *line[K]) empty() []*Row {
 	rs := l.suspects
-	l.suspects, l.rows, l.bytes = nil, 0, 0
+	l.suspects = nil
+	l.rows = 0
+	l.bytes = 0
 	for _, t := range l.tenants {
 		rs = append(append(rs, t.fresh...), t.again...)
-		t.fresh, t.again, t.rows = nil, nil, 0
+		t.fresh = nil
+		t.again = nil
+		t.rows = 0
 		l.tidy(t)
 	}
 	return rs

@@ -39,7 +39,8 @@ func (s *Stage) Begin() {
 	s.update(func(now time.Time) {
 		// A failure whose retry never came was resolved elsewhere.
 		if s.running == 0 && (s.err == nil || now.Sub(s.retryAt) > s.lease) {
-			s.since, s.err = now, nil
+			s.since = now
+			s.err = nil
 		}
 		s.running++
 	})
@@ -55,7 +56,8 @@ func (s *Stage) End(err error, retryIn time.Duration) {
 		s.running--
 		s.err = err
 		if err == nil {
-			s.since, s.retryAt = now, time.Time{}
+			s.since = now
+			s.retryAt = time.Time{}
 		} else if at := now.Add(retryIn); at.After(s.retryAt) {
 			s.retryAt = at
 		}

@@ -166,7 +166,8 @@ func (s *recorder) next() (batch []completion, closed bool) {
 		s.lastBatch = n
 	}
 	if s.queue = s.queue[n:]; len(s.queue) == 0 {
-		s.queue, s.gathering = nil, gathering{}
+		s.queue = nil
+		s.gathering = gathering{}
 	}
 	return batch, s.closed
 }
@@ -188,7 +189,8 @@ func (s *recorder) write(ctx context.Context, batch []completion) {
 		}
 		stored, late := s.store(ctx, part)
 		if stored {
-			batch, works = batch[len(part):], true
+			batch = batch[len(part):]
+			works = true
 			continue
 		}
 		if over {
@@ -293,7 +295,8 @@ func (x completion) lasts() bool {
 func (s *recorder) end() {
 	s.mu.Lock()
 	rest := s.queue
-	s.queue, s.ended = nil, true
+	s.queue = nil
+	s.ended = true
 	s.mu.Unlock()
 	for _, x := range rest {
 		x.end(false)

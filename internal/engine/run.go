@@ -23,7 +23,8 @@ func (r *Row) weight() (rows int, bytes int64) {
 
 // takeRun makes a row of the first record, and puts behind it those that continue its run.
 func takeRun(lease *Lease, fresh bool, recs []*storage.Record) (head *Row, rest []*storage.Record) {
-	head, rest = &Row{Record: recs[0], Lease: lease, Fresh: fresh, holds: recs[0].Held()}, recs[1:]
+	head = &Row{Record: recs[0], Lease: lease, Fresh: fresh, holds: recs[0].Held()}
+	rest = recs[1:]
 	for ; len(rest) > 0 && continues(head.Record, rest[0]); rest = rest[1:] {
 		head.inRun = true
 		head.Behind = append(head.Behind, &Row{Record: rest[0], Lease: lease, Fresh: fresh, inRun: true})

@@ -28,7 +28,9 @@ func (q *Queue[K]) ReserveSpare(key K) (lease *Lease, ok, waiting bool) {
 	if from == nil {
 		return nil, false, true
 	}
-	l.running, l.reserved, l.moved = 1, 1, time.Now()
+	l.running = 1
+	l.reserved = 1
+	l.moved = time.Now()
 	return (*from)[0].Lease, true, true
 }
 

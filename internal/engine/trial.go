@@ -36,7 +36,8 @@ func (t *trial) begin(r *Row, limit time.Duration, wake chan struct{}) bool {
 	if !t.ask(r, wake) {
 		return false
 	}
-	t.row, t.limit = r, limit
+	t.row = r
+	t.limit = limit
 	t.expireAfter(limit)
 	return true
 }
@@ -78,7 +79,8 @@ func (t *trial) end(r *Row) {
 // advance ends the running row. It ends the turn if its time is used up, or if no row was running.
 func (t *trial) advance() {
 	if t.row == nil || time.Since(t.since) >= t.limit {
-		t.turns, t.since = t.turns[1:], time.Now()
+		t.turns = t.turns[1:]
+		t.since = time.Now()
 	}
 	t.row = nil
 	t.expireAfter(turnGap)
@@ -93,7 +95,8 @@ func (t *trial) expireAfter(wait time.Duration) {
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}
-	if t.expiry = nil; len(t.turns) == 0 {
+	t.expiry = nil
+	if len(t.turns) == 0 {
 		return
 	}
 	var timer *time.Timer

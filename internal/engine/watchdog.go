@@ -121,7 +121,8 @@ func (p *Watchdog) check(now time.Time) (found []Stuck, trips int) {
 			found = append(found, Stuck{c.what, c.begun})
 		}
 		if !c.given && !busy {
-			c.given, trip = true, true
+			c.given = true
+			trip = true
 		}
 	}
 	if trip {
@@ -160,7 +161,8 @@ func (p *Watchdog) Stuck() (s Stuck, ok bool) {
 	defer p.mu.Unlock()
 	for c := range p.calls {
 		if c.late >= stuckChecks && (!ok || c.begun.Before(s.Since)) {
-			s, ok = Stuck{c.what, c.begun}, true
+			s = Stuck{c.what, c.begun}
+			ok = true
 		}
 	}
 	return s, ok

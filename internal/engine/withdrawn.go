@@ -85,7 +85,8 @@ func (e *Executor) check(ctx context.Context, lease *Lease, use func(*withdrawal
 		case err != nil:
 			e.cfg.Log.Warn(ctx, "checking waiting messages for changes by an operator failed; they start unchecked", "", slog.Any("err", err))
 		default:
-			w.failed, w.begun = failed, begun
+			w.failed = failed
+			w.begun = begun
 		}
 		w.ended = time.Now()
 	}

@@ -80,7 +80,8 @@ func (r *Recorder) Add(now time.Time, c Counts) {
 	if r.entries[start] == nil {
 		r.entries[start] = Steps{}
 	}
-	r.entries[start][step], r.unsaved[start] = r.entries[start][step].Plus(c), true
+	r.entries[start][step] = r.entries[start][step].Plus(c)
+	r.unsaved[start] = true
 	for old := range r.entries {
 		if now.Sub(time.Unix(old, 0)) > r.retention() {
 			delete(r.entries, old)

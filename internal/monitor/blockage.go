@@ -71,7 +71,8 @@ func (r *Reporter) sampleBlockages(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	r.blockages, r.counted = all, time.Now()
+	r.blockages = all
+	r.counted = time.Now()
 	for _, b := range all {
 		r.log.Error(ctx, "messages wait behind a topic that has no subscriber; "+blockageRemedy, b.Topic,
 			slog.String("topic", b.Topic), slog.String("waiting", b.Amount().String()))

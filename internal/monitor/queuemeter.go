@@ -94,7 +94,8 @@ func (m *queueMeter) measure(ctx context.Context, group string, src transport.So
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.depths[group] = d; recount {
+	m.depths[group] = d
+	if recount {
 		m.recounts++
 	}
 }

@@ -65,7 +65,8 @@ func (s *State) needsPage(now time.Time) bool {
 func (s *State) restore(v view, p page) {
 	p.Gaps, _ = v.oweGaps(p.Gaps, s.Archive.OwedAfter)
 	p.Earlier.owe(s.Archive.OwedAfter)
-	s.Gaps, s.Archive = append(p.Gaps, s.Gaps...), p.Earlier
+	s.Gaps = append(p.Gaps, s.Gaps...)
+	s.Archive = p.Earlier
 }
 
 // readPage returns an empty page if the record has expired or was deleted.

@@ -59,11 +59,14 @@ func (v view) oweGaps(gaps []Gap, started time.Time) (result []Gap, changed bool
 		switch {
 		case gap.Owed || !started.Before(gap.Before):
 		case started.Before(gap.From):
-			gap.Owed, changed = true, true
+			gap.Owed = true
+			changed = true
 		default:
 			if first := v.calendarOf(gap.Timing).Next(started); first.Before(gap.Before) {
 				result = append(result, Gap{Timing: gap.Timing, From: gap.From, Before: first})
-				gap.From, gap.Owed, changed = first, true, true
+				gap.From = first
+				gap.Owed = true
+				changed = true
 			}
 		}
 		result = append(result, gap)

@@ -103,7 +103,9 @@ func (s *Scheduler) Round(ctx context.Context) time.Duration {
 		return s.PollInterval
 	}
 	if s.declared == nil {
-		s.declared, s.limits, s.applied = map[string]bool{}, map[string]int{}, map[string]time.Time{}
+		s.declared = map[string]bool{}
+		s.limits = map[string]int{}
+		s.applied = map[string]time.Time{}
 	}
 	read, wait := time.Now(), s.PollInterval
 	for _, d := range s.Declarations {
@@ -233,7 +235,8 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	state.Seed = cmp.Or(state.Seed, rand.Text())
 	messages := make([]storage.ID, len(due))
 	for i, at := range due {
-		if messages[i] = occurrenceID(state.Seed, Key{d.Version, d.Name}, at); requested && i == len(due)-1 {
+		messages[i] = occurrenceID(state.Seed, Key{d.Version, d.Name}, at)
+		if requested && i == len(due)-1 {
 			messages[i] = ids.New()
 		}
 		if !at.Before(state.Last) {

@@ -70,7 +70,9 @@ func (s *State) Runs() []Run {
 
 func (s *State) addRun(r Run) {
 	runs := append(s.Runs(), r)
-	s.Last, s.LastID, s.Recent = r.At, r.ID, runs[max(0, len(runs)-MaxRecent):]
+	s.Last = r.At
+	s.LastID = r.ID
+	s.Recent = runs[max(0, len(runs)-MaxRecent):]
 }
 
 // Timing says when a schedule is due: by a cron expression in a time zone, or at each multiple of
@@ -131,7 +133,9 @@ func (s *State) Resume(now time.Time) bool {
 		return false
 	}
 	s.Pause, s.Since = nil, latest(s.Since, now)
-	s.Gaps, s.Archive, s.FirstStart = nil, Archive{}, time.Time{}
+	s.Gaps = nil
+	s.Archive = Archive{}
+	s.FirstStart = time.Time{}
 	if !s.Next.After(now) {
 		s.Next = time.Time{}
 	}

@@ -57,14 +57,16 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 		changed = true
 	}
 	if gaps, owed := v.oweGaps(s.Gaps, v.started); owed {
-		s.Gaps, changed = gaps, true
+		s.Gaps = gaps
+		changed = true
 	}
 	changed = s.Archive.owe(v.started) || changed
 	if !applies {
 		return nil, changed
 	}
 	if s.Next.IsZero() {
-		s.Next, changed = v.calendar.Next(s.Since), true
+		s.Next = v.calendar.Next(s.Since)
+		changed = true
 	}
 	if s.Pause == nil {
 		if wasDown {
@@ -73,7 +75,8 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 		due = s.takeDue(v)
 	}
 	if s.RunNow {
-		due, s.RunNow = append(due, v.now), false
+		due = append(due, v.now)
+		s.RunNow = false
 	}
 	return due, changed || len(due) > 0
 }
@@ -193,10 +196,15 @@ func merge(rows []Row) State {
 	state := slices.MaxFunc(rows, func(a, b Row) int { return cmp.Compare(a.Revision, b.Revision) }).State
 	for _, row := range rows {
 		if cmp.Or(row.Since.Compare(state.Since), cmp.Compare(row.Steps, state.Steps)) > 0 {
-			state.Gaps, state.Archive, state.Steps = row.Gaps, row.Archive, row.Steps
+			state.Gaps = row.Gaps
+			state.Archive = row.Archive
+			state.Steps = row.Steps
 		}
 		if row.Since.After(state.Since) {
-			state.Since, state.Next, state.Last, state.LastID = row.Since, time.Time{}, row.Last, row.LastID
+			state.Since = row.Since
+			state.Next = time.Time{}
+			state.Last = row.Last
+			state.LastID = row.LastID
 		}
 		if row.Revision != 0 && row.FirstStart.Before(state.FirstStart) {
 			state.FirstStart = row.FirstStart

@@ -65,9 +65,14 @@ func (s *Saga) abort(rules []AbortRule, reason string) error {
 			return ErrTooLate
 		}
 		if call.Op == Action && call.Repair != Resolve {
-			call.Ran, call.Stuck, call.Repair, call.Deadline = call.HasRun(), false, "", now
+			call.Ran = call.HasRun()
+			call.Stuck = false
+			call.Repair = ""
+			call.Deadline = now
 		}
-		s.Aborted, s.Due, err = reason, now, nil
+		s.Aborted = reason
+		s.Due = now
+		err = nil
 	}
 	return err
 }

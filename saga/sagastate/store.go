@@ -89,7 +89,9 @@ func (s Store) Change(ctx context.Context, tx storage.Tx, name, id string, chang
 	var keep time.Duration
 	if saga.Status = saga.ActiveStatus(); !saga.EndedAt.IsZero() && saga.Status != NeedsAttention {
 		// Its last conflict is resolved. It ends again without a coordinator, which may be gone.
-		if saga.Status, saga.Due = Completed, (time.Time{}); saga.Reason != "" {
+		saga.Status = Completed
+		saga.Due = (time.Time{})
+		if saga.Reason != "" {
 			saga.Status = Compensated
 		}
 		keep = saga.Steps[0].Calls[0].ValidUntil.Sub(saga.StartedAt) // the definition's Retention

@@ -96,7 +96,8 @@ func (m *member) holdFaults(ctx context.Context, tx dialect.Conn, recs []*storag
 
 // refuse inserts a record as failed, for the given reason, with all its content.
 func (m *member) refuse(ctx context.Context, tx dialect.Conn, refused storage.Record, why error, inserted dialect.IDSet) error {
-	refused.Fault, refused.FaultCallback = why.Error(), true
+	refused.Fault = why.Error()
+	refused.FaultCallback = true
 	if refused.FaultExpires <= 0 {
 		refused.FaultExpires = refusedExpires
 	}
@@ -121,8 +122,10 @@ func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
 	}
 	if r.Fault != "" {
 		row.RowStatus, row.Keep, row.RowError = storage.Failed, dialect.MicrosUp(r.FaultExpires), storage.CleanError(r.Fault)
-		if row.RowOwner = m.owner; !r.FaultCallback {
-			row.RowOwner, row.Due = 0, false
+		row.RowOwner = m.owner
+		if !r.FaultCallback {
+			row.RowOwner = 0
+			row.Due = false
 		}
 	}
 	return row

@@ -171,7 +171,8 @@ func gormTx(db *gorm.DB) (execTx, error) {
 		// A plugin's wrapper has the methods of both a pool and a transaction. Through that of gorm's
 		// sharding plugin, a message would be committed alone.
 		inner := embedded[sql.Tx](reflect.ValueOf(pool))
-		tx, ok = inner, inner != nil
+		tx = inner
+		ok = inner != nil
 	}
 	if !ok || isNil(pool) {
 		return nil, fmt.Errorf("gormstore: %w: the *gorm.DB is not in a transaction; "+

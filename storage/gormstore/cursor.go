@@ -27,7 +27,8 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	}
 	for _, p := range on {
 		if seen[p.Lane] < given[p.Lane].Limit {
-			marked[p.Lane], seen[p.Lane] = given[p.Lane], 0
+			marked[p.Lane] = given[p.Lane]
+			seen[p.Lane] = 0
 			rest = append(rest, p.Lane)
 		}
 	}

@@ -191,7 +191,8 @@ func (s *Store) usePool() error {
 	}
 	s.pool, s.reader = pool, pool
 	if db, err := s.db.DB(); err == nil && db != nil {
-		s.sqlDB, s.reader = db, db
+		s.sqlDB = db
+		s.reader = db
 	} else {
 		s.sqlDB = embedded[sql.DB](reflect.ValueOf(pool))
 	}

@@ -67,7 +67,8 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 		slots[0].Leave(txlimit.Heartbeat)
 		r.slots[db] = slots[1:]
 	}
-	if r.of[db] = n; n == 0 {
+	r.of[db] = n
+	if n == 0 {
 		delete(r.of, db)
 		delete(r.slots, db)
 	}

@@ -45,7 +45,8 @@ func (m *member) insertImported(ctx context.Context, tx dialect.Conn, recs []*st
 	w := &writer{s: m.s, exec: tx, readCommitted: true}
 	for _, rec := range recs {
 		owned := *rec
-		owned.Owner, owned.GivenID = m.owner, true
+		owned.Owner = m.owner
+		owned.GivenID = true
 		if err := w.append(ctx, []*storage.Record{&owned}); err == nil {
 			inserted[rec.ID] = true
 		} else if tooLarge := m.s.fits([]*storage.Record{rec}); tooLarge != nil {

@@ -39,7 +39,8 @@ func (m *member) LoadHeads(ctx context.Context, queries []storage.HeadQuery, max
 			break
 		}
 		q.Keys = unique(q.Keys)
-		load.Queries, rows = append(load.Queries, q), rows+len(q.Keys)*max(1, q.Depth)
+		load.Queries = append(load.Queries, q)
+		rows = rows + len(q.Keys)*max(1, q.Depth)
 	}
 	d, ok := m.s.d.(dialect.HeadLoader)
 	if !ok || len(load.Queries) == 0 {

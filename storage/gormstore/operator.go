@@ -93,7 +93,8 @@ func (s *Store) scanPage(ctx context.Context, v dialect.View, p storage.Page, ou
 		step = contiguousStep
 	}
 	for {
-		v.Window, v.Limit = min(v.Window, step, left), p.Limit-len(l.Rows)
+		v.Window = min(v.Window, step, left)
+		v.Limit = p.Limit - len(l.Rows)
 		scanned, last, err := s.scanWindow(ctx, s.reader, v, &l.Rows)
 		switch {
 		case err != nil:
@@ -125,7 +126,10 @@ func timeLimit(limit time.Duration) (passed func() bool) {
 // view chooses the access path. none means that no row can match.
 func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v dialect.View, none bool, err error) {
 	v = dialect.View{Filter: f, Low: 0, High: math.MaxInt64, Oldest: p.Oldest, Window: max(firstWindow, p.Limit)}
-	v.HeaderPart, v.BodyPart, v.BodyWord, v.Unfinished = p.HeaderPart, p.BodyPart, p.BodyWord, p.Unfinished
+	v.HeaderPart = p.HeaderPart
+	v.BodyPart = p.BodyPart
+	v.BodyWord = p.BodyWord
+	v.Unfinished = p.Unfinished
 	if p.After > 0 {
 		v.Advance(p.After)
 	}
@@ -140,7 +144,8 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 	case len(v.Filter.IDs) > 0:
 		v.Source = dialect.InIDs
 	case f.MessageID != "" && !slices.Contains([]string{f.Version, f.Group, f.Subscriber, f.Topic}, ""):
-		v.Source, v.Keys = dialect.InMessages, []dialect.MessageScope{{Version: f.Version, Group: f.Group, Subscriber: f.Subscriber, Topic: f.Topic}}
+		v.Source = dialect.InMessages
+		v.Keys = []dialect.MessageScope{{Version: f.Version, Group: f.Group, Subscriber: f.Subscriber, Topic: f.Topic}}
 	case f.MessageID != "":
 		var tooMany bool
 		if v.Keys, tooMany, err = s.scopesOf(ctx, f.MessageID); !tooMany {
@@ -148,7 +153,8 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 			return v, len(v.Keys) == 0, err
 		}
 	case held:
-		v.Source, v.Window = dialect.InStates, max(firstScattered, p.Limit)
+		v.Source = dialect.InStates
+		v.Window = max(firstScattered, p.Limit)
 	case unfinished, p.Unfinished:
 		v.Source, v.Ranges, err = s.unfinished(ctx, f)
 	}
@@ -174,7 +180,8 @@ func (s *Store) unfinished(ctx context.Context, f storage.Filter) (dialect.Sourc
 // kinds reports whether all of the states are of rows that are not terminal, and
 // whether all have an index of their own.
 func kinds(states []storage.State) (unfinished, held bool) {
-	unfinished, held = len(states) > 0, len(states) > 0
+	unfinished = len(states) > 0
+	held = len(states) > 0
 	for _, st := range states {
 		unfinished = unfinished && st <= storage.StateRetrying
 		held = held && len(dialect.StateIndexes([]storage.State{st})) > 0
@@ -190,7 +197,8 @@ func (s *Store) scopesOf(ctx context.Context, messageID string) (list []dialect.
 			var at dialect.MessageScope
 			var has bool
 			err := rows.Scan(&at.Version, &at.Group, &at.Subscriber, &at.Topic, &has)
-			if scopes++; has {
+			scopes++
+			if has {
 				list = append(list, at)
 			}
 			return err
@@ -312,7 +320,8 @@ func (s *Store) fill(ctx context.Context, b storage.Box, l *storage.Listing) err
 	for i, r := range l.Rows {
 		keys[r.Position.Seq] = r
 		if sum += r.Bytes; sum > storage.MaxPageBytes && i+1 < len(l.Rows) {
-			l.Rows, l.Next = l.Rows[:i+1], r.Position.Seq
+			l.Rows = l.Rows[:i+1]
+			l.Next = r.Position.Seq
 			break
 		}
 	}

@@ -90,7 +90,8 @@ func (c *counter) along(
 	var groups []countedGroup
 	limit, more := 0, true
 	for more && limit < q.Most && (limit == 0 || !c.outOfTime()) { // each step finds the earlier rows cached
-		limit, step = min(limit+step, q.Most), scatteredStep
+		limit = min(limit+step, q.Most)
+		step = scatteredStep
 		var err error
 		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, limit, c.bySubscriber); err != nil {
 			return err
@@ -100,7 +101,8 @@ func (c *counter) along(
 		return ix == dialect.ByKey && !g.keyed || c.version != "" && g.version != c.version
 	})
 	if !scattered {
-		c.unfinished, c.cut = append(c.unfinished, groups...), c.cut || more
+		c.unfinished = append(c.unfinished, groups...)
+		c.cut = c.cut || more
 	}
 	for _, st := range states {
 		if more && !c.cut && (st == storage.StateRetrying || st == storage.StateDelayed) {
@@ -119,7 +121,8 @@ func (c *counter) add(st storage.State, groups []countedGroup, limit int, more b
 		if g.line.State != st {
 			continue
 		}
-		if n.Rows += g.line.Rows; st != storage.StateSucceeded {
+		n.Rows += g.line.Rows
+		if st != storage.StateSucceeded {
 			c.lines.Add(g.line)
 		}
 		if g.held {
@@ -151,10 +154,12 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 			g.line.NotDue = notDue
 			g.line.NextDueIn = dialect.Micros(nextDueIn)
 		}
-		if g.line.State = rec.State(); g.held {
+		g.line.State = rec.State()
+		if g.held {
 			g.line.State = storage.StateFailed
 		}
-		groups, examined = append(groups, g), examined+g.line.Rows
+		groups = append(groups, g)
+		examined = examined + g.line.Rows
 		return err
 	})
 	return groups, examined > limit, err

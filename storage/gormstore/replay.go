@@ -16,7 +16,8 @@ var _ storage.Replayer = (*Store)(nil)
 
 // Replay implements storage.Replayer: all ids in one transaction.
 func (s *Store) Replay(ctx context.Context, f storage.Filter, rewrite storage.HeaderRewrite) ([]storage.ID, error) {
-	f.Box, f.States = storage.Outbox, []storage.State{storage.StateSucceeded}
+	f.Box = storage.Outbox
+	f.States = []storage.State{storage.StateSucceeded}
 	if err := cmp.Or(s.err, f.Validate()); err != nil {
 		return nil, err
 	}

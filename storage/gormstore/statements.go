@@ -65,7 +65,9 @@ func (s *statements) prepared(ctx context.Context, query string) (*sql.Stmt, err
 	s.mu.Lock()
 	stmt = s.byText[query]
 	if stmt == nil && s.byText != nil && len(s.byText) < maxStatements {
-		s.byText[query], stmt, fresh = fresh, fresh, nil
+		s.byText[query] = fresh
+		stmt = fresh
+		fresh = nil
 	}
 	s.mu.Unlock()
 	if fresh != nil {

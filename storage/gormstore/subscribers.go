@@ -17,7 +17,8 @@ func (s *Store) Subscribers(ctx context.Context, version, group string) ([]strin
 			found = false
 			err = s.operatorSQL(storage.Inbox).NextSubscriber(version, group, name).Each(ctx, s.reader, func(rows *sql.Rows) error {
 				err := rows.Scan(&name)
-				names, found = append(names, name), true
+				names = append(names, name)
+				found = true
 				return err
 			})
 		}

@@ -54,7 +54,8 @@ func (m *member) accept(recs []*storage.Record) ([]*storage.Record, error) {
 		if m.t.rows[r.ID] != nil || taken[r.ID] {
 			return nil, fmt.Errorf("record %v: %w", r.ID, storage.ErrDuplicate)
 		}
-		seen[r.key()], taken[r.ID] = true, true
+		seen[r.key()] = true
+		taken[r.ID] = true
 		m.own(r, rec, now)
 		rows = append(rows, r)
 		fresh = append(fresh, rec)

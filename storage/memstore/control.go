@@ -42,7 +42,8 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 }
 
 func (r *row) control(a storage.Action, c control.Change, now, keep time.Duration) {
-	if r.LastError = c.Error; c.Ends {
+	r.LastError = c.Error
+	if c.Ends {
 		r.finish(storage.Failed, now, keep, c.KeepOwner)
 	}
 	if c.FailsNow {

@@ -23,9 +23,13 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	defer m.s.mu.Unlock()
 	now := m.s.now()
 	orders := m.t.keyed[queueKey{m.in.Version, q.Group, q.Subscriber}]
-	keys, limit, depth := unique(q.Keys), len(q.Keys), max(1, q.Depth)
+	keys := unique(q.Keys)
+	limit := len(q.Keys)
+	depth := max(1, q.Depth)
 	if limit == 0 {
-		keys, limit, depth = pageKeys(orders, q, now), q.Limit, 1
+		keys = pageKeys(orders, q, now)
+		limit = q.Limit
+		depth = 1
 	}
 	heads := make([]storage.Head, 0, min(limit, len(keys)))
 	for _, key := range keys[:min(limit, len(keys))] {

@@ -97,7 +97,9 @@ func (m *member) Leave(ctx context.Context) error {
 func (s *Store) bury(now time.Duration) {
 	for _, m := range s.members {
 		if !m.ended && now >= m.until {
-			m.ended, m.endedAt, m.died = true, now, true
+			m.ended = true
+			m.endedAt = now
+			m.died = true
 		}
 	}
 }

@@ -71,7 +71,8 @@ func (s *Store) page(rows []*row, p storage.Page, now time.Duration) storage.Lis
 	for i, r := range rows {
 		row := s.operated(r, now)
 		if !p.Content {
-			row.Headers, row.Body = nil, nil
+			row.Headers = nil
+			row.Body = nil
 		}
 		bytes += len(row.Headers) + len(row.Body)
 		l.Rows = append(l.Rows, row)
@@ -135,8 +136,14 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 }
 
 func (r *row) requeue(now time.Duration) {
-	r.Status, r.Final, r.Retries, r.Takeovers, r.Owner = storage.Scheduled, false, 0, 0, 0
-	r.open, r.due, r.updated = true, now, now
+	r.Status = storage.Scheduled
+	r.Final = false
+	r.Retries = 0
+	r.Takeovers = 0
+	r.Owner = 0
+	r.open = true
+	r.due = now
+	r.updated = now
 	if r.LastError == storage.ReplacedNote {
 		r.LastError = ""
 	}
@@ -166,7 +173,8 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, lineOf fun
 				n.More = true
 				break
 			}
-			if n.Rows++; rec.Held() {
+			n.Rows++
+			if rec.Held() {
 				c.Held[r.Group]++
 			}
 			if st != storage.StateSucceeded {

@@ -12,7 +12,8 @@ var _ storage.Replayer = (*Store)(nil)
 
 // Replay implements storage.Replayer.
 func (s *Store) Replay(ctx context.Context, f storage.Filter, rewrite storage.HeaderRewrite) (done []storage.ID, err error) {
-	f.Box, f.States = storage.Outbox, []storage.State{storage.StateSucceeded}
+	f.Box = storage.Outbox
+	f.States = []storage.State{storage.StateSucceeded}
 	if err := cmp.Or(ctx.Err(), f.Validate()); err != nil {
 		return nil, fmt.Errorf("memstore: replay: %w", err)
 	}

@@ -43,7 +43,8 @@ func (s *Store) changeSchedule(ctx context.Context, tx any, key scheduleKey, f f
 		if !written {
 			row = s.schedules[key]
 		}
-		if f(t, &row); row.Name == "" {
+		f(t, &row)
+		if row.Name == "" {
 			return
 		}
 		if t.schedules == nil {
@@ -146,7 +147,10 @@ func (s *Store) Advance(ctx context.Context, d time.Duration) error {
 	for _, t := range []*table{s.outbox, s.inbox} {
 		for _, r := range t.rows {
 			if !r.Final && r.due > now && !s.read(r, now).Held() {
-				t.change(r, func() { r.added, r.due = r.added-d, r.due-d })
+				t.change(r, func() {
+					r.added = r.added - d
+					r.due = r.due - d
+				})
 			}
 		}
 	}

@@ -108,12 +108,14 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 		}
 		return
 	}
-	if r.Takeovers = 0; r.Status != storage.Failed || o.Kind != storage.Postpone && o.Kind != storage.CallbackDone {
+	r.Takeovers = 0
+	if r.Status != storage.Failed || o.Kind != storage.Postpone && o.Kind != storage.CallbackDone {
 		r.updated = now
 	}
 	switch o.Kind {
 	case storage.Succeed:
-		if r.finish(storage.Succeeded, now, o.After, false); o.Compact {
+		r.finish(storage.Succeeded, now, o.After, false)
+		if o.Compact {
 			r.erase()
 			r.LastError = o.CompactNote()
 		} else if o.Error == storage.ReplacedNote {
@@ -128,7 +130,8 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 		r.finish(storage.Failed, now, o.After, o.Callback)
 		r.answered(o)
 	case storage.CallbackDone:
-		r.open, r.Owner = false, 0
+		r.open = false
+		r.Owner = 0
 	}
 }
 

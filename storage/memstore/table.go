@@ -83,7 +83,8 @@ func (r *row) key() inboxKey {
 // finish makes a row terminal. With a pending callback it stays owned and due.
 func (r *row) finish(st storage.Status, now, keep time.Duration, callback bool) {
 	r.Status, r.Final, r.expires = st, true, plus(now, keep)
-	r.open, r.due = callback, now
+	r.open = callback
+	r.due = now
 	if !callback {
 		r.Owner = 0
 	}

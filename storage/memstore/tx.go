@@ -262,10 +262,14 @@ func (t *Tx) end(committed bool) func() {
 	if t.done {
 		return func() {}
 	}
-	t.done, t.committed = true, committed
+	t.done = true
+	t.committed = committed
 	t.unlockSagas()
 	notify := t.onEnd
-	t.rows, t.ids, t.settles, t.onEnd = nil, nil, nil, nil
+	t.rows = nil
+	t.ids = nil
+	t.settles = nil
+	t.onEnd = nil
 	return func() {
 		for _, f := range notify {
 			f(committed)

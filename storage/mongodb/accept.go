@@ -61,7 +61,8 @@ func (m *member) incoming(rec *storage.Record, now bson.DateTime) *message {
 	case rec.Fault != "":
 		d.Status, d.Error, d.Expires = storage.Failed, storage.CleanError(rec.Fault), new(after(now, rec.FaultExpires))
 		if !rec.FaultCallback {
-			d.Owner, d.Due = 0, nil
+			d.Owner = 0
+			d.Due = nil
 		}
 	case rec.Subscriber == "":
 		d.Owner, d.Unmatched = 0, joined(d.Version, d.Group)
@@ -95,7 +96,9 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 			if err != nil {
 				return nil, err
 			}
-			if fresh, rest = append(fresh, rest[:n]...), rest[n:]; !duplicate {
+			fresh = append(fresh, rest[:n]...)
+			rest = rest[n:]
+			if !duplicate {
 				continue
 			}
 			if refused == rest[0] { // twice, although no message has its identity

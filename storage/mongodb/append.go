@@ -46,7 +46,8 @@ func (s *Store) checkGivenIDs(ctx context.Context, recs []*storage.Record) error
 		if seen[rec.ID] {
 			return fmt.Errorf("%s: %w", rec.ID, storage.ErrDuplicate)
 		}
-		if seen[rec.ID] = true; rec.GivenID {
+		seen[rec.ID] = true
+		if rec.GivenID {
 			given = append(given, rec.ID)
 		}
 	}

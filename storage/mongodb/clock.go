@@ -44,7 +44,8 @@ func (c *clock) adjust(server, sent, received time.Time) {
 	if c.local.IsZero() || estimate.Before(server) || estimate.After(latest) {
 		estimate = server
 	}
-	c.server, c.local = estimate, received
+	c.server = estimate
+	c.local = received
 }
 
 // now returns the database's time, usually without I/O.
@@ -65,7 +66,8 @@ func (s *Store) readClock(ctx context.Context) (bson.DateTime, error) {
 			return 0, fmt.Errorf("read the server's clock: %w", err)
 		}
 		received := time.Now()
-		if s.clock.adjust(reply.LocalTime, sent, received); received.Sub(sent) <= promptReply {
+		s.clock.adjust(reply.LocalTime, sent, received)
+		if received.Sub(sent) <= promptReply {
 			break
 		}
 	}

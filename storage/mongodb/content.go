@@ -97,7 +97,8 @@ func (s *Store) load(ctx context.Context, b *box, d *message) (bool, error) {
 		return false, err
 	}
 	if len(chunks) < len(ids) {
-		d.Headers, d.Body = []byte(lostContent), nil
+		d.Headers = []byte(lostContent)
+		d.Body = nil
 		n, err := count(ctx, b.Collection, indexID, bson.M{"_id": d.ID, "seq": d.Seq}, 1)
 		return n > 0, err
 	}

@@ -60,7 +60,8 @@ func (b *box) countState(
 	switch state {
 	case storage.StateSucceeded:
 		n, err := count(ctx, b.Collection, index, filter, most+1)
-		total.Rows, total.More = min(n, most), n > most
+		total.Rows = min(n, most)
+		total.More = n > most
 		return total, nil, err
 	case storage.StateRetrying:
 		filter["due"], filter["expires"], index = exists(), missing(), indexRetrying
@@ -86,14 +87,16 @@ func (b *box) countState(
 		}},
 	})
 	for _, l := range found {
-		if l.State = state; state == storage.StateFailed && l.Unfinished > 0 {
+		l.State = state
+		if state == storage.StateFailed && l.Unfinished > 0 {
 			held[l.Group] += l.Unfinished
 		}
 		if state != storage.StateFailed && field == "subscriber" && l.Later > 0 {
 			l.NotDue = l.Later
 			l.NextDueIn = between(now, l.NextDue)
 		}
-		lines, total.Rows = append(lines, l.LineCount), total.Rows+l.Rows
+		lines = append(lines, l.LineCount)
+		total.Rows = total.Rows + l.Rows
 	}
 	slices.SortFunc(lines, func(a, b storage.LineCount) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))

@@ -62,7 +62,9 @@ func (m *member) Due(ctx context.Context, q storage.Query) (recs []*storage.Reco
 				}
 				continue
 			}
-			if docs, bytes = append(docs, d), bytes+d.Size; q.MaxBytes > 0 && bytes > q.MaxBytes {
+			docs = append(docs, d)
+			bytes = bytes + d.Size
+			if q.MaxBytes > 0 && bytes > q.MaxBytes {
 				break
 			}
 		}

@@ -97,7 +97,8 @@ func (b *box) headsOf(ctx context.Context, queue string, keys []string, depth in
 	var docs []*message
 	taken := make(map[string]int, len(keys))
 	for _, d := range found {
-		if taken[d.Key]++; taken[d.Key] <= depth {
+		taken[d.Key]++
+		if taken[d.Key] <= depth {
 			docs = append(docs, d)
 		}
 	}

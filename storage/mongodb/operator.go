@@ -75,14 +75,17 @@ func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.P
 	if p.Oldest {
 		order = fields("seq")
 	}
-	begun, scanned, bytes := time.Now(), 0, 0
+	begun := time.Now()
+	scanned := 0
+	bytes := 0
 	cursor, err := b.snapshot.Find(ctx, filter, options.Find().SetHint(index).SetSort(order).SetProjection(searched(f, &p)).
 		SetLimit(maxScan+1).SetBatchSize(int32(max(p.Limit+1, 200)))) //nolint:gosec // at most MaxPage
 	for d, err := range decoded[message](ctx, cursor, err) {
 		if err != nil {
 			return nil, 0, err
 		}
-		if scanned++; scanned > maxScan || p.TimeLimit > 0 && scanned > 1 && time.Since(begun) > p.TimeLimit && cursor.RemainingBatchLength() == 0 {
+		scanned++
+		if scanned > maxScan || p.TimeLimit > 0 && scanned > 1 && time.Since(begun) > p.TimeLimit && cursor.RemainingBatchLength() == 0 {
 			return docs, next, nil
 		}
 		matches, err := s.matches(ctx, b, f, &p, d)
@@ -93,7 +96,8 @@ func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.P
 			if len(docs) == p.Limit || p.Content && bytes > storage.MaxPageBytes {
 				return docs, next, nil
 			}
-			docs, bytes = append(docs, d), bytes+d.Size
+			docs = append(docs, d)
+			bytes = bytes + d.Size
 		}
 		next = seqOf(d.Seq)
 	}
@@ -140,7 +144,9 @@ func statusOf(state storage.State) storage.Status {
 // seqRange bounds a page by its cursor, and by the filter's times, since a seq starts with one.
 func seqRange(f *storage.Filter, p storage.Page) bson.M {
 	at := func(t time.Time) int64 { return min(max(t.Unix(), 0), math.MaxUint32) << 31 }
-	above, below, slack := int64(0), int64(math.MaxInt64), seqSlack
+	above := int64(0)
+	below := int64(math.MaxInt64)
+	slack := seqSlack
 	if p.Skew > 0 {
 		slack = p.Skew + time.Second // a seq has whole seconds
 	}
@@ -174,7 +180,8 @@ func (s *Store) matches(ctx context.Context, b *box, f *storage.Filter, p *stora
 	found, err := s.load(ctx, b, d)
 	rec := d.record(d.Added)
 	matches := found && rowfilter.Matches(f, rec, d.Added.Time()) && rowfilter.Wanted(p, rec)
-	d.Headers, d.Body = nil, nil
+	d.Headers = nil
+	d.Body = nil
 	return matches, err
 }
 
@@ -194,7 +201,8 @@ func (s *Store) withContent(ctx context.Context, b *box, docs []*message) ([]*me
 	}
 	docs = slices.DeleteFunc(docs, func(d *message) bool { return whole[d.ID] == nil })
 	for _, d := range docs {
-		d.Headers, d.Body = whole[d.ID].Headers, whole[d.ID].Body
+		d.Headers = whole[d.ID].Headers
+		d.Body = whole[d.ID].Body
 	}
 	return docs, nil
 }

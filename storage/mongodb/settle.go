@@ -190,7 +190,8 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 			return pipeline{{"$set": set}, {"$unset": bson.A{"ordered", "unmatched"}}}
 		}
 	}
-	if set["owner"] = int64(0); o.Compact {
+	set["owner"] = int64(0)
+	if o.Compact {
 		set["error"] = o.CompactNote()
 		return erasing(set, "due", "queue", "ordered", "unmatched")
 	}

@@ -90,7 +90,8 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query, wait *lockWait
 		if err != nil {
 			return nil, err
 		}
-		if taken = append(taken, recs...); q.Stale > 0 {
+		taken = append(taken, recs...)
+		if q.Stale > 0 {
 			break
 		}
 		q = takeover.Remainder(q, found, recs)

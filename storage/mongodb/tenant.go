@@ -118,7 +118,8 @@ func (x tenantIndex) Keys(ctx context.Context, ranges []*tenantpoll.KeyRange, li
 		keys[r.Tenant] = append(keys[r.Tenant], r.Key)
 	}
 	for _, r := range ranges {
-		r.Keys, r.More = keys[r.Tenant], len(keys[r.Tenant]) == limit
+		r.Keys = keys[r.Tenant]
+		r.More = len(keys[r.Tenant]) == limit
 	}
 	return err
 }

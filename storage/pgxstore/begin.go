@@ -110,7 +110,8 @@ type firstRows struct {
 }
 
 func (r *firstRows) Close() {
-	if r.Rows.Close(); r.batch != nil {
+	r.Rows.Close()
+	if r.batch != nil {
 		r.batch, r.err = nil, r.batch.Close()
 	}
 }

@@ -59,7 +59,8 @@ func (h *heartbeat) outsidePool(ctx context.Context, query string, args []any) (
 		return 0, ctx.Err()
 	}
 	defer func() {
-		if h.idle <- conn; h.unwanted.Load() || h.stopped.Load() {
+		h.idle <- conn
+		if h.unwanted.Load() || h.stopped.Load() {
 			h.CloseHeartbeat()
 		}
 	}()

@@ -58,7 +58,8 @@ func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
 		return unusable(errors.Join(err, d.Close()), store)
 	}
 	conn := d.cfg.ConnConfig
-	store.Closer, store.InTx = d, checked{}
+	store.Closer = d
+	store.InTx = checked{}
 	store.Keeps = func() bool { return d.direct.Load() && conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement }
 	store.Unprepared = pgx.QueryExecModeCacheDescribe
 	if conn.DescriptionCacheCapacity <= 0 {

@@ -93,7 +93,9 @@ func (s *state) end(w *watch, committed bool) {
 	w.mu.Lock()
 	funcs := w.funcs
 	if !w.ended {
-		w.ended, w.committed, w.funcs = true, committed, nil
+		w.ended = true
+		w.committed = committed
+		w.funcs = nil
 	}
 	w.mu.Unlock()
 	for _, f := range funcs {

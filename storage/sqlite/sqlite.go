@@ -121,7 +121,8 @@ func openPool(path string, cfg Config) (*pool, error) {
 	if err != nil {
 		return nil, errors.Join(err, read.Close(), write.Close())
 	}
-	p.read, p.poll = read, poll
+	p.read = read
+	p.poll = poll
 	return p, nil
 }
 

@@ -103,7 +103,8 @@ func (k *stmtCache) close() (err error) {
 			err = e
 		}
 	}
-	k.byText, k.controls = nil, nil
+	k.byText = nil
+	k.controls = nil
 	k.recent.Init()
 	return err
 }

@@ -29,7 +29,12 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	return &tx{nil, c, commitguard.Enforce(ctx)}, nil
 }
 
-func (c *conn) begun() { c.inTx, c.opaque, c.doubt, c.ended = true, false, nil, nil }
+func (c *conn) begun() {
+	c.inTx = true
+	c.opaque = false
+	c.doubt = nil
+	c.ended = nil
+}
 
 // The texts that control a transaction.
 const (
@@ -95,7 +100,9 @@ func (t *tx) Commit() error {
 func (t *tx) Rollback() error {
 	c := t.c
 	ended, doubt := c.ended, c.doubt
-	c.inTx, c.doubt, c.ended = false, nil, nil
+	c.inTx = false
+	c.doubt = nil
+	c.ended = nil
 	defer c.notifyEnd(c.opaque || c.lent)
 	if ended != nil {
 		return nil

@@ -75,7 +75,10 @@ func acceptKey(e *env) {
 	m := e.join(storage.Inbox)
 	base := e.delivery("g", "s")
 	group, sub, topic, id := again(base), again(base), again(base), again(base)
-	group.Group, sub.Subscriber, topic.Topic, id.MessageID = "g2", "s2", "orders.deleted", "another"
+	group.Group = "g2"
+	sub.Subscriber = "s2"
+	topic.Topic = "orders.deleted"
+	id.MessageID = "another"
 	unmatched := again(base)
 	unmatched.Subscriber = ""
 	all := []*storage.Record{base, group, sub, topic, id, unmatched}

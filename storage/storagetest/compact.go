@@ -15,7 +15,11 @@ func controlCompact(e *env, o storage.Operator) {
 	}
 	m := e.join(storage.Inbox)
 	recs := e.acceptedWithKeys(m, "a", "b", "c", "d", "e")
-	retried, inTx, whole, rolledBack, foreign := recs[0], recs[1], recs[2], recs[3], recs[4]
+	retried := recs[0]
+	inTx := recs[1]
+	whole := recs[2]
+	rolledBack := recs[3]
+	foreign := recs[4]
 	e.mustSettle(m, storage.Outcome{ID: retried.ID, Kind: storage.Retry, Attempt: 1, Error: "secret"})
 	e.mustSettle(m, compact(retried), succeed(whole))
 	e.wantIDs("lost", e.settle(e.join(storage.Inbox), compact(foreign)), foreign.ID)

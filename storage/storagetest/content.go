@@ -74,11 +74,13 @@ func contentBytes(e *env) {
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(big)
 	for _, body := range [][]byte{nil, {}, {0}, every, big} {
 		sent := e.message(out)
-		sent.Headers, sent.Body = body[:min(len(body), 1000)], body
+		sent.Headers = body[:min(len(body), 1000)]
+		sent.Body = body
 		e.publish(sent)
 		e.checkContent(e.mustRow(out, sent), sent)
 		received := e.delivery("g", "s")
-		received.Headers, received.Body = sent.Headers, body
+		received.Headers = sent.Headers
+		received.Body = body
 		e.accept(in, received)
 		e.checkContent(e.mustRow(in, received), received)
 	}
@@ -95,7 +97,8 @@ func contentNames(e *env) {
 		e.publish(sent)
 		e.checkContent(e.mustRow(out, sent), sent)
 		received := e.delivery(name, name)
-		received.Topic, received.MessageID = name, name
+		received.Topic = name
+		received.MessageID = name
 		e.accept(in, received)
 		e.checkContent(e.mustRow(in, received), received)
 		e.wantRows("queue "+name, e.due(in, allOf(name, name)), received)

@@ -101,7 +101,8 @@ func controlInFlight(e *env, o storage.Operator) {
 		}
 		e.must(tx.Rollback(), "roll back")
 		due := e.due(m, allOf("g", "s"))
-		if e.mustRows("due for its owner", due, rec); !due[0].Withdrawn() {
+		e.mustRows("due for its owner", due, rec)
+		if !due[0].Withdrawn() {
 			e.Errorf("the row is not Withdrawn: final %t, error %q", due[0].Final, due[0].LastError)
 		}
 		e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
@@ -227,7 +228,10 @@ func controlHeldOnArrival(e *env, o storage.Operator) {
 	for _, callback := range []bool{false, true} {
 		rec, next := e.delivery("g", "s"), e.delivery("g", "s")
 		rec.Key, next.Key = fmt.Sprint(callback), fmt.Sprint(callback)
-		rec.Fault, rec.FaultHold, rec.FaultCallback, rec.Shared = "bad", true, callback, true
+		rec.Fault = "bad"
+		rec.FaultHold = true
+		rec.FaultCallback = callback
+		rec.Shared = true
 		e.wantSet("inserted", e.accept(m, rec, next), rec, next)
 		r := e.mustRead(o, storage.Inbox, rec.ID)
 		if !r.Held() || r.LastError != "bad" || (r.DueIn-storage.HoldFor(callback)).Abs() > time.Hour || e.headOf(m, rec.Key).ID != rec.ID {

@@ -52,7 +52,8 @@ func operateEdit(e *env) {
 			}
 		})
 		want, row := *rec, e.mustRead(o, storage.Inbox, rec.ID)
-		want.Headers, want.Body = headers, body
+		want.Headers = headers
+		want.Body = body
 		e.checkContent(row.Record, &want)
 		if wins.Load() != 1 || row.State() != storage.StateScheduled || row.Retries != 0 || row.Owner != 0 || row.DueIn > 0 || row.Bytes != int64(len(headers)+len(body)) {
 			e.Errorf("%d concurrent edits succeed, and leave the row %v with %d retries, owner %d and %d bytes, due in %s",

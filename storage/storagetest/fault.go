@@ -21,7 +21,9 @@ func faultCases() []testCase {
 // faulty returns a record that is to be stored as failed.
 func (e *env) faulty(subscriber, why string, callback bool) *storage.Record {
 	rec := e.delivery("g", subscriber)
-	rec.Fault, rec.FaultExpires, rec.FaultCallback = why, time.Hour, callback
+	rec.Fault = why
+	rec.FaultExpires = time.Hour
+	rec.FaultCallback = callback
 	return rec
 }
 
@@ -100,7 +102,8 @@ func faultDedup(e *env) {
 	m := e.join(storage.Inbox)
 	rec := e.accepted(m)
 	twin := again(rec)
-	twin.Fault, twin.FaultExpires = "x", time.Hour
+	twin.Fault = "x"
+	twin.FaultExpires = time.Hour
 	e.wantRows("a faulty redelivery of a good message", e.accept(m, twin))
 	e.wantRows("still due", e.due(m, allOf("g", "s")), rec)
 }

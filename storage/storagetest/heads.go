@@ -249,7 +249,8 @@ func headsDepth(e *env) {
 	m, recs := e.join(storage.Inbox), e.deliveries(10, "g", "s")
 	keys, want := []string{"b", "a"}, map[string][]storage.ID{}
 	for i, rec := range recs {
-		if rec.Key = keys[i%2]; i != 2 {
+		rec.Key = keys[i%2]
+		if i != 2 {
 			want[rec.Key] = append(want[rec.Key], rec.ID)
 		}
 	}
@@ -297,7 +298,8 @@ func headsDueWithin(e *env) {
 			var got []storage.Head
 			for q.After, q.DueWithin = "", time.Minute; len(got) <= len(optional); q.After = got[len(got)-1].Key {
 				page := e.heads(m, q)
-				if got = append(got, page...); len(page) != q.Limit {
+				got = append(got, page...)
+				if len(page) != q.Limit {
 					break
 				}
 			}

@@ -83,7 +83,8 @@ func (e *env) keyedStates(m storage.Member) (first, second, retrying, plain *sto
 	e.Helper()
 	recs := e.messages(4, m)
 	for i, key := range []string{"a", "a", "b", ""} {
-		recs[i].Key, recs[i].Topic = key, keyedTopic
+		recs[i].Key = key
+		recs[i].Topic = keyedTopic
 		e.publish(recs[i])
 	}
 	e.mustSettle(m, storage.Outcome{ID: recs[2].ID, Kind: storage.Retry, Attempt: 1, After: time.Hour, Error: "later"})

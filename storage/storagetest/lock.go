@@ -170,7 +170,8 @@ func lockRenewed(e *env) {
 		}
 		if errors.Is(err, storage.ErrLost) && time.Since(last) > lease-coarse { // too slow a machine: once more, and slower
 			lease = max(lease, min(2*lease, e.cfg.patience/4))
-			sent, n = time.Now(), 0
+			sent = time.Now()
+			n = 0
 			a = e.joinFor(storage.Inbox, lease)
 			continue
 		}

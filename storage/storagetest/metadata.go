@@ -66,7 +66,8 @@ func findEntries(e *env, want []string) {
 		for _, entry := range entries {
 			got = append(got, entry.Name+"="+string(entry.Value))
 		}
-		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		slices.Sort(got)
+		if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 			e.Errorf("FindEntries with %d names: %q, want %q", size, got, want)
 		}
 	}

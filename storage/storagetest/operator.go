@@ -44,7 +44,8 @@ func (e *env) listed(o storage.Operator, f storage.Filter, p storage.Page) []*st
 	for pages := 0; ; pages++ {
 		l, err := o.List(e.op(), f, p)
 		e.must(err, "list")
-		if rows = append(rows, l.Rows...); l.Next == 0 {
+		rows = append(rows, l.Rows...)
+		if l.Next == 0 {
 			return rows
 		}
 		if len(l.Rows) > p.Limit || pages > 3*1300 {
@@ -201,7 +202,8 @@ func operatorPages(e *env) {
 			p := storage.Page{Limit: limit, Oldest: oldest}
 			want, some := back, []*storage.Record{few[2], few[1], few[0]}
 			if oldest {
-				want, some = seqs, few
+				want = seqs
+				some = few
 			}
 			if limit > 1 {
 				e.wantRows("page by page", recordsOf(e.listed(o, storage.Filter{Box: storage.Inbox}, p)), want...)
@@ -229,7 +231,8 @@ func operatorStable(e *env) {
 		l, err := o.List(e.op(), f, p)
 		e.must(err, "list")
 		got = append(got, recordsOf(l.Rows)...)
-		if p.After = l.Next; l.Next == 0 {
+		p.After = l.Next
+		if l.Next == 0 {
 			break
 		}
 		e.published(m)

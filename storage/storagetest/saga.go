@@ -39,7 +39,8 @@ func (e *env) insertSaga(s storage.SagaStore, tx storage.Tx, r storage.SagaRecor
 
 func (e *env) sagas(s storage.SagaStore, q storage.SagaQuery) string {
 	e.Helper()
-	q.Name, q.Limit = e.version, 3
+	q.Name = e.version
+	q.Limit = 3
 	contents, err := s.Sagas(e.op(), q)
 	e.must(err, "list sagas")
 	return string(bytes.Join(contents, []byte(" ")))
@@ -71,7 +72,8 @@ func sagaRecords(e *env, s storage.SagaStore) {
 		}
 	}
 	definitions, err := s.SagaDefinitions(e.op(), e.version, "running")
-	if slices.Sort(definitions); err != nil || !slices.Equal(definitions, []string{"v1", "v2"}) {
+	slices.Sort(definitions)
+	if err != nil || !slices.Equal(definitions, []string{"v1", "v2"}) {
 		e.Errorf("definitions: %q, %v", definitions, err)
 	}
 }

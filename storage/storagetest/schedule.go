@@ -244,7 +244,8 @@ func scheduleArchive(e *env, s storage.ScheduleStore) {
 		{Name: "unlisted", Content: []byte("x"), Expires: later, Archived: true},
 		{Name: "expired", Content: []byte("x"), Expires: time.Now().Add(-time.Hour), Archived: true},
 	} {
-		r.Name, r.Revision = e.version+r.Name, 1
+		r.Name = e.version + r.Name
+		r.Revision = 1
 		if saved, err := s.SaveSchedule(e.op(), tx, r, 0); err != nil || !saved {
 			e.Fatalf("save %+v: %t, %v", r, saved, err)
 		}

@@ -67,7 +67,8 @@ func settleDeleted(e *env) {
 // dueAgain checks when a row is due again after an outcome.
 func (e *env) dueAgain(m storage.Member, rec *storage.Record, o storage.Outcome) *storage.Record {
 	e.Helper()
-	o.ID, o.After = rec.ID, 2*e.cfg.lease
+	o.ID = rec.ID
+	o.After = 2 * e.cfg.lease
 	begun := time.Now()
 	e.mustSettle(m, o)
 	e.mustRow(m, rec)

@@ -33,7 +33,8 @@ func withSharer(run func(e *env, m sharingMember)) func(*env) {
 func (e *env) acceptShared(m storage.Member, n int, key string) []*storage.Record {
 	recs := e.deliveries(n, "g", "s")
 	for _, rec := range recs {
-		rec.Shared, rec.Key = true, key
+		rec.Shared = true
+		rec.Key = key
 	}
 	e.wantSet("inserted", e.accept(m, recs...), recs...)
 	return recs
@@ -50,7 +51,10 @@ func shareAccept(e *env, m sharingMember) {
 
 func shareRows(e *env, m sharingMember) {
 	other, recs := e.join(storage.Inbox), e.deliveries(4, "g", "s")
-	retried, keyed, failed, foreign := recs[0], recs[1], recs[2], recs[3]
+	retried := recs[0]
+	keyed := recs[1]
+	failed := recs[2]
+	foreign := recs[3]
 	keyed.Key = "k"
 	e.accept(m, retried, keyed, failed)
 	e.accept(other, foreign)

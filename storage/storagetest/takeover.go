@@ -160,7 +160,8 @@ func takeOverBeating(e *env) {
 			lease *= 2
 			begun = time.Now()
 			m = e.joinFor(storage.Outbox, lease)
-			rec, renewed = e.published(m), begun
+			rec = e.published(m)
+			renewed = begun
 		}
 		return before.Sub(begun) > 3*lease // there was a poll after them
 	})
@@ -174,7 +175,9 @@ func takeOverByID(e *env) {
 	e.publish(now, later, other, theirs)
 	e.leave(m)
 	q := byID(now, later, theirs, e.message(nil), now)
-	q.Stale, q.MaxBytes, q.Lanes = time.Hour, 1, []storage.Lane{{Limit: 1}}
+	q.Stale = time.Hour
+	q.MaxBytes = 1
+	q.Lanes = []storage.Lane{{Limit: 1}}
 	got := e.takeOver(heir, q)
 	e.wantSet("taken over by id", got, now, later)
 	if r := e.mustRow(heir, later); r.Status != storage.Delayed {

@@ -42,7 +42,9 @@ func (e *env) acceptFor(m storage.Member, tenant string, keys ...string) []*stor
 // tenantRound returns the rows of all pages.
 func (e *env) tenantRound(m storage.Member, q storage.TenantQuery) (recs []*storage.Record) {
 	e.Helper()
-	q.Group, q.Subscriber, q.Tenants = "g", "s", 2
+	q.Group = "g"
+	q.Subscriber = "s"
+	q.Tenants = 2
 	for {
 		page, err := as[storage.TenantPoller](m).PollTenants(e.op(), q)
 		e.must(err, "poll tenants")
@@ -82,7 +84,8 @@ func tenantRows(e *env, m storage.Member) {
 	want := slices.Concat(e.acceptFor(m, "a", ""), e.acceptFor(gone, "a", ""))
 	e.leave(gone)
 	got := e.tenantRound(m, storage.TenantQuery{Depth: 3, Skip: idsOf(skipped)})
-	if e.mustRows("round", got, want...); got[0].Owner != m.Number() {
+	e.mustRows("round", got, want...)
+	if got[0].Owner != m.Number() {
 		e.Errorf("the owner is %d, want %d", got[0].Owner, m.Number())
 	}
 	if slices.ContainsFunc(e.due(m, byID(skipped...)), func(r *storage.Record) bool { return r.Rescheduled }) {
@@ -99,7 +102,8 @@ func tenantKeys(e *env, m storage.Member) {
 	e.wantRows("without Keyed", e.tenantRound(m, storage.TenantQuery{Depth: 3}), a[2])
 	for range 2 {
 		got := e.tenantRound(m, storage.TenantQuery{Depth: 3, Keyed: true, Skip: idsOf(a[:1])})
-		if e.wantSet("round", got, a[1], a[2], b[0]); len(got) == 3 && (got[2].Tenant != "b" || got[2].Key != "shared") {
+		e.wantSet("round", got, a[1], a[2], b[0])
+		if len(got) == 3 && (got[2].Tenant != "b" || got[2].Key != "shared") {
 			e.Errorf("the head of the shared key is %+v", got[2])
 		}
 	}

@@ -89,7 +89,8 @@ func (r receiver) run(ctx context.Context, src transport.Source, deliver func(co
 			deliver(ctx, batch)
 			g.active.Store(new(time.Now()))
 		})
-		if err = cmp.Or(err, errors.New("the transport stopped receiving")); ctx.Err() != nil || delivered.Load() {
+		err = cmp.Or(err, errors.New("the transport stopped receiving"))
+		if ctx.Err() != nil || delivered.Load() {
 			return err
 		}
 		if g.failing() == nil {

@@ -84,7 +84,8 @@ func (m *member) accept(ctx context.Context, records []record, fetched kgo.Fetch
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if a.acked >= a.delivered {
-		a.delivered, a.acked = first.Offset, first.Offset
+		a.delivered = first.Offset
+		a.acked = first.Offset
 	}
 	for _, r := range fetched.Records {
 		a.next = kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}

@@ -77,7 +77,9 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (_ *group
 func (t *Transport) checkSessionTimeout(ctx context.Context, group string) error {
 	session, _ := t.client.OptValue(kgo.SessionTimeout).(time.Duration)
 	request := kmsg.NewPtrJoinGroupRequest()
-	request.Group, request.MemberID, request.ProtocolType = t.consumerGroup(group), "gocap-probe", "consumer"
+	request.Group = t.consumerGroup(group)
+	request.MemberID = "gocap-probe"
+	request.ProtocolType = "consumer"
 	request.SessionTimeoutMillis = int32(session.Milliseconds()) //nolint:gosec // the client does the same
 	request.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	response, err := request.RequestWith(ctx, t.client)

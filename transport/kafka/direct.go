@@ -65,7 +65,9 @@ func (d *directProducer) produce(ctx context.Context, records []*outgoing, uncom
 	byOutgoing := make(map[*outgoing]*directRecord, len(records))
 	for i, r := range records {
 		all[i] = &directRecord{outgoing: r, record: r.encode(), previous: byOutgoing[r.after], maxBatch: len(records), result: errUnconfirmed}
-		byOutgoing[r], all[i].record.Context, all[i].record.Timestamp = all[i], ctx, now
+		byOutgoing[r] = all[i]
+		all[i].record.Context = ctx
+		all[i].record.Timestamp = now
 		eachHook(d.hooks, func(h kgo.HookProduceRecordBuffered) { h.OnProduceRecordBuffered(all[i].record) })
 	}
 	d.router.route(ctx, all)
@@ -87,7 +89,8 @@ func (d *directProducer) produce(ctx context.Context, records []*outgoing, uncom
 	}
 	errs := make([]error, len(all))
 	for i, r := range all {
-		if errs[i] = r.result; isAny(r.result, context.Canceled, context.DeadlineExceeded) {
+		errs[i] = r.result
+		if isAny(r.result, context.Canceled, context.DeadlineExceeded) {
 			errs[i] = errUnconfirmed
 		}
 		eachHook(d.hooks, func(h kgo.HookProduceRecordUnbuffered) { h.OnProduceRecordUnbuffered(r.record, errs[i]) })
@@ -109,7 +112,8 @@ func (d *directProducer) nextRequests(records []*directRecord) map[int32][]*batc
 		}
 		if r.after != nil && !r.after.stored {
 			if r.previous == nil || r.previous.done {
-				r.done, r.result = true, errBehind
+				r.done = true
+				r.result = errBehind
 			}
 			if r.done || b == nil || r.previous.batch != b {
 				continue
@@ -185,7 +189,10 @@ func (b *batch) finish(offset int64, err error) {
 			r.maxBatch = len(b.records) / 2
 			continue
 		}
-		if r.done, r.result, r.stored = true, err, err == nil; r.stored {
+		r.done = true
+		r.result = err
+		r.stored = err == nil
+		if r.stored {
 			r.record.Offset = offset + int64(i)
 		}
 	}

@@ -66,7 +66,11 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 	}
 	v := newTransport(t.cfg)
 	v.cfg.Prefix += reservedPrefix + broker.Escape(version, escapeMarker, broker.IsWordByte) + "."
-	v.client, v.producer, v.link, v.invalid, v.closing = t.client, t.producer, t.link, t.invalid, t.closing
+	v.client = t.client
+	v.producer = t.producer
+	v.link = t.link
+	v.invalid = t.invalid
+	v.closing = t.closing
 	v.origin = t
 	return v
 }
@@ -98,7 +102,8 @@ func (t *Transport) Verify(ctx context.Context) error {
 		return err
 	}
 	request := kmsg.NewPtrApiVersionsRequest()
-	request.ClientSoftwareName, request.ClientSoftwareVersion = "gocap", "1"
+	request.ClientSoftwareName = "gocap"
+	request.ClientSoftwareVersion = "1"
 	versions, err := request.RequestWith(ctx, t.client)
 	if err != nil {
 		return classify(err)

@@ -36,7 +36,8 @@ func (i topicInfo) readable() bool { return i.err == nil && !i.unreadable }
 func (i topicInfo) leaderless() (index int32, found bool) {
 	for _, p := range i.partitions {
 		if p.Leader < 0 && (!found || p.Partition < index) {
-			index, found = p.Partition, true
+			index = p.Partition
+			found = true
 		}
 	}
 	return index, found
@@ -80,7 +81,8 @@ func (t *Transport) listOffsets(ctx context.Context, topics []topicInfo, bound i
 		for _, p := range topic.partitions {
 			if p.Leader >= 0 && topic.readable() {
 				one := kmsg.NewListOffsetsRequestTopicPartition()
-				one.Partition, one.Timestamp = p.Partition, bound
+				one.Partition = p.Partition
+				one.Timestamp = bound
 				wanted.Partitions = append(wanted.Partitions, one)
 			}
 		}

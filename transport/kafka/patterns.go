@@ -102,7 +102,8 @@ func (p *patternReader) read(ctx context.Context) ([]string, error) {
 	}
 	end := ends[name][0].Offset
 	if id := topics[name].ID; id != p.topicID || end < p.offset { // brokers before 2.8 have no topic ids
-		p.topicID, p.offset = id, 0
+		p.topicID = id
+		p.offset = 0
 	}
 	if p.offset >= end {
 		return p.patterns, nil

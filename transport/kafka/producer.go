@@ -128,7 +128,8 @@ func (p *producer) adapt(ctx context.Context, c *producerClient, uncompressed bo
 	first := compression && !p.uncompressed
 	retired := p.current
 	if retired != nil && (retired == c || first) {
-		p.current, p.adminRetired = nil, retired.borrowed
+		p.current = nil
+		p.adminRetired = retired.borrowed
 		retired.users++
 		defer p.release(retired)
 	}

@@ -169,7 +169,8 @@ func (m *member) suspend(ctx context.Context, topic string, cause error) error {
 		s.first = now
 		m.cfg.Logger.WarnContext(ctx, "Kafka topic cannot be read; trying again", slog.String("group", m.src.Group), slog.String("topic", topic), slog.Any("err", cause))
 	}
-	if s.last = now; now.Sub(s.first) > maxSilentFailure {
+	s.last = now
+	if now.Sub(s.first) > maxSilentFailure {
 		return fmt.Errorf("topic %s: %w", topic, cause)
 	}
 	m.suspensions[topic] = s

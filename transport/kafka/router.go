@@ -55,7 +55,8 @@ func (r *router) route(ctx context.Context, records []*directRecord) {
 			err = d.assign(partitioners[d.topic], topic.partitions)
 		}
 		if err != nil {
-			d.done, d.result = true, err
+			d.done = true
+			d.result = err
 			r.forget(d.topic)
 		}
 	}
@@ -69,7 +70,8 @@ func (r *router) describe(ctx context.Context, names []string) (map[string]topic
 	for _, name := range names {
 		value, _ := r.topics.Load(name)
 		known, _ := value.(describedTopic)
-		if topics[name] = known.topicInfo; time.Since(known.at) >= r.transport.cfg.RefreshInterval {
+		topics[name] = known.topicInfo
+		if time.Since(known.at) >= r.transport.cfg.RefreshInterval {
 			due = append(due, name)
 		}
 	}
@@ -105,7 +107,9 @@ func (d *directRecord) assign(partitioner kgo.TopicPartitioner, partitions []kms
 	if choice < 0 || choice >= len(partitions) {
 		return fmt.Errorf("the partitioner in Config.Options chose %d of %d partitions", choice, len(partitions))
 	}
-	if d.record.Partition, d.leader = partitions[choice].Partition, partitions[choice].Leader; d.leader < 0 {
+	d.record.Partition = partitions[choice].Partition
+	d.leader = partitions[choice].Leader
+	if d.leader < 0 {
 		return fmt.Errorf("partition %d has no leader: %w", d.record.Partition, kerr.LeaderNotAvailable)
 	}
 	return nil

@@ -189,7 +189,8 @@ func (t *Transport) explain(ctx context.Context, failed []*outgoing) {
 func (t *Transport) silenceCauses(ctx context.Context, failed []*outgoing) map[string]string {
 	causes, names := map[string]string{}, make([]string, len(failed))
 	for i, r := range failed {
-		if names[i] = r.topic; t.link.throttled() {
+		names[i] = r.topic
+		if t.link.throttled() {
 			causes[r.topic] = quotaExceeded
 		}
 	}

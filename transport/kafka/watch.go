@@ -146,7 +146,9 @@ func (w *groupWatch) check(ctx context.Context, topics []topicInfo) error {
 func (w *groupWatch) compare(ctx context.Context, topics []topicInfo, s survey) (losses []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	present, excluded, stalled := map[string]bool{}, findings{}, findings{}
+	present := map[string]bool{}
+	excluded := findings{}
+	stalled := findings{}
 	for _, topic := range topics {
 		present[topic.name] = !isUnknownTopic(topic.err)
 		_, leaderless := topic.leaderless()
@@ -181,7 +183,10 @@ func (w *groupWatch) compare(ctx context.Context, topics []topicInfo, s survey) 
 			w.transport.cfg.Logger.WarnContext(ctx, "a Kafka topic is not being read", slog.String("detail", text))
 		}
 	}
-	w.checked, w.symptoms, w.excluded, w.stalled = time.Now(), s.symptoms, excluded, stalled
+	w.checked = time.Now()
+	w.symptoms = s.symptoms
+	w.excluded = excluded
+	w.stalled = stalled
 	return losses
 }
 
@@ -190,7 +195,8 @@ func (w *groupWatch) compare(ctx context.Context, topics []topicInfo, s survey) 
 func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 	state := w.topics[topic.name]
 	if state != nil && state.id != topic.id {
-		losses, state = append(losses, w.deletedTopic(topic.name)), nil
+		losses = append(losses, w.deletedTopic(topic.name))
+		state = nil
 	}
 	if state == nil {
 		state = &topicState{id: topic.id, bounds: map[int32]bounds{}}
@@ -206,7 +212,8 @@ func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 		}
 		b, known := state.bounds[p.index]
 		if committed && commit.At >= 0 {
-			b.commit, known = commit.At, true
+			b.commit = commit.At
+			known = true
 		}
 		position := b.accounted()
 		behind = behind || max(position, start) < s.ends[p]

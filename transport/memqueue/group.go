@@ -72,7 +72,9 @@ func (g *group) active(r *receiver) bool {
 // add appends a new copy of a message.
 func (q *Queue) add(g *group, it *item) {
 	q.seq++
-	it.group, it.seq, it.place = g, q.seq, queued
+	it.group = g
+	it.seq = q.seq
+	it.place = queued
 	g.queue.push(it)
 	g.notify()
 }

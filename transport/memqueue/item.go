@@ -114,5 +114,6 @@ func (l *queue) remove(it *item) {
 	} else {
 		l.last = it.prev
 	}
-	it.prev, it.next = nil, nil
+	it.prev = nil
+	it.next = nil
 }

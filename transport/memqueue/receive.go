@@ -96,7 +96,8 @@ func (q *Queue) join(r *receiver, src transport.Source) error {
 	g.stopLinger()
 	g.receivers[r] = struct{}{}
 	g.joins++
-	r.group, r.joined = g, g.joins
+	r.group = g
+	r.joined = g.joins
 	return nil
 }
 
@@ -131,7 +132,8 @@ func (q *Queue) take(r *receiver) []transport.Delivery {
 			break
 		}
 		it.detach()
-		it.place, it.holder = inFlight, r
+		it.place = inFlight
+		it.holder = r
 		it.tag++
 		r.inFlight[it] = struct{}{}
 		batch = append(batch, &delivery{q: q, it: it, tag: it.tag, msg: it.msg.Clone()})

@@ -145,7 +145,8 @@ func (m *sent) answer(err error) {
 	if m.answered {
 		return
 	}
-	m.answered, m.err = true, err
+	m.answered = true
+	m.err = err
 	if m.timer != nil {
 		m.timer.Stop()
 	}

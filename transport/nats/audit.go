@@ -17,7 +17,8 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 	findings := t.auditor.Audit(ctx, func(ctx context.Context) (all []string, failure error) {
 		for _, part := range t.streams() {
 			risks, err := part.inspect(ctx)
-			all, failure = append(all, risks...), cmp.Or(failure, err)
+			all = append(all, risks...)
+			failure = cmp.Or(failure, err)
 		}
 		return all, failure
 	})

@@ -128,7 +128,8 @@ func (b *bucket) getFromReplica(ctx context.Context, key string) (e entry, _ err
 // put writes a key if it still has a revision, and returns the new one. A nil value deletes the key.
 func (b *bucket) put(ctx context.Context, key string, revision uint64, value []byte) (uint64, error) {
 	msg := natsgo.NewMsg(b.prefix + key)
-	if msg.Data = value; value == nil {
+	msg.Data = value
+	if value == nil {
 		msg.Header.Set(headerOperation, "DEL")
 	}
 	ack, err := b.js.PublishMsg(ctx, msg, jetstream.WithExpectLastSequencePerSubject(revision))

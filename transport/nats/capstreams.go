@@ -50,7 +50,9 @@ func (t *Transport) split(src transport.Source) (map[*Transport]transport.Source
 	src.Window = max(1, src.Window/len(topics))
 	for name, patterns := range topics {
 		cfg := t.cfg
-		cfg.Stream, cfg.Subjects, src.Topics = name, []string{name, name + ".>"}, patterns
+		cfg.Stream = name
+		cfg.Subjects = []string{name, name + ".>"}
+		src.Topics = patterns
 		fresh := newTransport(cfg, t.conn)
 		fresh.auditor = t.auditor
 		part, _ := t.parts.LoadOrStore(name, fresh)

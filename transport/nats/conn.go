@@ -31,9 +31,12 @@ func newConnection(cfg Config) *connection {
 	c := &connection{options: natsgo.GetDefaultOptions(), lock: make(chan struct{}, 1)}
 	o := &c.options
 	o.Servers, c.invalid = cfg.servers()
-	o.Name, o.MaxReconnect = "gocap", -1
-	o.ReconnectWait, o.ReconnectJitterTLS = 200*time.Millisecond, o.ReconnectJitter
-	o.PingInterval, o.FlusherTimeout = 3*time.Second, broker.Timeout
+	o.Name = "gocap"
+	o.MaxReconnect = -1
+	o.ReconnectWait = 200 * time.Millisecond
+	o.ReconnectJitterTLS = o.ReconnectJitter
+	o.PingInterval = 3 * time.Second
+	o.FlusherTimeout = broker.Timeout
 	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
 		cfg.Logger.Warn("NATS reported an error", slog.Any("err", err))
 	}

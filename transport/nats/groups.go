@@ -296,7 +296,8 @@ func (g *group) advance(ctx context.Context, state *groupState, handled int) err
 		if state.StreamID != "" {
 			g.reportReset(ctx)
 		}
-		state.Acked, state.Checked = deleted, deleted
+		state.Acked = deleted
+		state.Checked = deleted
 	}
 	if deleted > state.Checked {
 		trimmed, err := g.bucket.trimmed(ctx, state.StreamID)
@@ -318,7 +319,8 @@ func (g *group) advance(ctx context.Context, state *groupState, handled int) err
 	} else if !errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return err
 	}
-	state.streamIdentity, state.Checked = identity, max(state.Checked, state.Acked, deleted)
+	state.streamIdentity = identity
+	state.Checked = max(state.Checked, state.Acked, deleted)
 	return nil
 }
 

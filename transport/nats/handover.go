@@ -118,7 +118,8 @@ func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patt
 	filters := g.filters(patterns...)
 	fewer, continues := "the group does not subscribe to all topics that .NET CAP read", "the group continues where .NET CAP stopped"
 	if g.cfg.Consumers[g.name] != "" {
-		fewer, continues = "the group does not subscribe to all subjects of the replaced consumer", "the group continues where the replaced consumer stopped"
+		fewer = "the group does not subscribe to all subjects of the replaced consumer"
+		continues = "the group continues where the replaced consumer stopped"
 	}
 	if unread := uncovered(filters, slices.Sorted(maps.Keys(h.Acked))); len(unread) > 0 {
 		g.cfg.Logger.WarnContext(ctx, fewer, slog.String("group", g.name), slog.Any("topics", unread))

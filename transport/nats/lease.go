@@ -73,7 +73,8 @@ func (l *lease) renew(ctx context.Context) error {
 	revision, err := l.bucket.put(ctx, keyLease+l.durable, l.revision, strconv.AppendQuote(nil, l.id))
 	switch {
 	case err == nil:
-		l.revision, l.written = revision, began
+		l.revision = revision
+		l.written = began
 		l.unlock(ctx)
 		return nil
 	case isConflict(err):

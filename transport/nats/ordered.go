@@ -75,7 +75,8 @@ func (o *orderedReader) fetchInOrder(ctx context.Context, limit int) ([]*natsgo.
 		if err != nil {
 			return nil, err
 		}
-		if o.delivered++; meta.Sequence.Consumer != o.delivered {
+		o.delivered++
+		if meta.Sequence.Consumer != o.delivered {
 			return nil, errors.New("a delivery of the ordered group was lost or went to another receiver")
 		}
 	}

@@ -81,13 +81,16 @@ func (p *puller) request(limit int) error {
 		batch: min(limit, p.maxBatch), bytes: min(p.budget, p.maxBytes), single: p.oversized,
 	}
 	if next.single {
-		next.batch, next.bytes = 1, 0
+		next.batch = 1
+		next.bytes = 0
 	}
 	body, err := json.Marshal(map[string]int64{"batch": int64(next.batch), "max_bytes": int64(next.bytes), "expires": int64(pullWait)})
 	if err != nil {
 		return err
 	}
-	p.open, p.oversized, p.idle = next, false, false
+	p.open = next
+	p.oversized = false
+	p.idle = false
 	return p.conn.PublishRequest(p.subject, next.reply, body)
 }
 
@@ -161,7 +164,8 @@ func (p *puller) finish(usedBudget bool) {
 func (p *puller) close(ctx context.Context) (rest []*natsgo.Msg) {
 	for (p.open != nil || len(p.arrived) > 0) && p.conn.IsConnected() {
 		msgs, err := p.await(ctx)
-		if rest = append(rest, msgs...); err != nil {
+		rest = append(rest, msgs...)
+		if err != nil {
 			break
 		}
 	}

@@ -99,7 +99,8 @@ func (r *reader) saveIfDrained(ctx context.Context, handled []*natsgo.Msg) {
 		}
 	}
 	if r.draining && r.held.Load() == int64(len(handled)) {
-		if r.draining = false; r.drains.Add(1) <= maxDrains {
+		r.draining = false
+		if r.drains.Add(1) <= maxDrains {
 			ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout/2) // leaves time to acknowledge
 			defer cancel()
 			_ = r.save(ctx, len(handled), nil) // the next checkpoint reports a failure

@@ -83,7 +83,10 @@ func (t *Transport) readReserve(ctx context.Context, js jetstream.JetStream, siz
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.subjects, r.filters, r.room, r.reached = subjects, filters, room, reached
+	r.subjects = subjects
+	r.filters = filters
+	r.room = room
+	r.reached = reached
 	if !r.refuses(r.held) {
 		r.held = ""
 	}
@@ -106,7 +109,8 @@ func (r *reserve) beginSend(ctx context.Context, size int64, interval time.Durat
 	others, r.sending = r.sending, r.sending+size
 	due = ctx.Err() == nil && (time.Since(r.read) >= interval || !r.reached && r.room < r.sending)
 	if due {
-		r.reading, r.reached = make(chan struct{}), true
+		r.reading = make(chan struct{})
+		r.reached = true
 	}
 	return others, due
 }
@@ -121,7 +125,8 @@ func (r *reserve) endReading() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	close(r.reading)
-	r.read, r.reading = time.Now(), nil
+	r.read = time.Now()
+	r.reading = nil
 }
 
 func (t *Transport) durableFilters(ctx context.Context, js jetstream.JetStream) (filters []string, _ error) {

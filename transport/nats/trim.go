@@ -67,10 +67,13 @@ func (g *group) trim(ctx context.Context) error {
 	if !hasLeader(info) {
 		return errNoLeader
 	}
-	limits, common, highest := map[string]uint64{}, old, uint64(0)
+	limits := map[string]uint64{}
+	common := old
+	highest := uint64(0)
 	for subject := range info.State.Subjects {
 		limits[subject] = min(old, ackedByAll(positions, subject))
-		common, highest = min(common, limits[subject]), max(highest, limits[subject])
+		common = min(common, limits[subject])
+		highest = max(highest, limits[subject])
 	}
 	if len(limits) >= subjectsPerPage {
 		common = 0 // a subject may have been missed between two pages

@@ -234,7 +234,8 @@ func (a *admin) partitionedStats(ctx context.Context, topic string, partitions i
 		name := partitionName(topic, i)
 		partition, found := all.Partitions["persistent://"+a.namespace+"/"+name]
 		partition.name = name
-		if stats[i] = partition; !found {
+		stats[i] = partition
+		if !found {
 			omitted = append(omitted, i)
 		}
 	}
@@ -255,7 +256,8 @@ func (a *admin) partitionStats(ctx context.Context, name string) (partitionStats
 	stats := partitionStats{name: name}
 	err := a.onTopic(ctx, http.MethodGet, name, "stats"+statsQuery, &stats)
 	if isMissing(err) { // a partition can be created on first use
-		stats.missing, err = true, nil
+		stats.missing = true
+		err = nil
 	}
 	return stats, err
 }

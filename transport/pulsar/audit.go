@@ -187,7 +187,8 @@ func (s *shared) inspectTopic(ctx context.Context, topic string) error {
 	s.audit.mu.Lock()
 	defer s.audit.mu.Unlock()
 	if httpStatus(err) == http.StatusForbidden {
-		risks, err = stats[0].quotaRisks(), errPoliciesDenied
+		risks = stats[0].quotaRisks()
+		err = errPoliciesDenied
 	} else if err != nil {
 		risks = s.audit.topics[topic].risks
 	}

@@ -30,7 +30,8 @@ type lastProblem struct {
 func (p *lastProblem) set(text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.text, p.at = text, time.Now()
+	p.text = text
+	p.at = time.Now()
 }
 
 // explain adds a recent problem to an error that has no reason from a broker.

@@ -83,7 +83,8 @@ func (r *patternReader) read(ctx context.Context, request func() ([]string, erro
 		if err != nil {
 			return nil, err
 		}
-		r.answered, r.recorded = number, recorded
+		r.answered = number
+		r.recorded = recorded
 	}
 	return r.recorded, nil
 }

@@ -163,7 +163,8 @@ func (ps *producers) publish(ctx context.Context, partition string, msgs []*puls
 	for left := len(msgs); left > 0 && (cause == nil || len(confirmations) > 0); {
 		select {
 		case c := <-confirmations:
-			if confirmed[c.index] = true; c.err != nil {
+			confirmed[c.index] = true
+			if c.err != nil {
 				errs[c.index] = broker.Rejected(c.err) // the client refuses only what is too large for the broker
 			}
 			left--

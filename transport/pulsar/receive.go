@@ -103,14 +103,16 @@ func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
 			return nil
 		}
 		options := consumerOptions(partition, escape(r.src.Group), r.src.Ordered)
-		options.MessageChannel, options.ReceiverQueueSize = r.messages, max(1, r.src.Window)
+		options.MessageChannel = r.messages
+		options.ReceiverQueueSize = max(1, r.src.Window)
 		// A consumer that reconnects drops a part of its queue, so later messages could pass earlier ones.
 		// It would also create a deleted subscription again, and so hide the loss.
 		lost := closeListener(func(cause error) {
 			r.fail(fmt.Errorf("the consumer of %s has ended: %w", partition, r.conn.problem.explain(cause)))
 		})
 		options.BackOffPolicyFunc = onDisconnect(func() { lost(errDisconnected) })
-		options.MaxReconnectToBroker, options.Interceptors = new(uint(0)), pulsargo.ConsumerInterceptors{lost}
+		options.MaxReconnectToBroker = new(uint(0))
+		options.Interceptors = pulsargo.ConsumerInterceptors{lost}
 		consumer, err := call(ctx, r.conn, func(client pulsargo.Client) (pulsargo.Consumer, error) { return client.Subscribe(options) })
 		if err != nil {
 			return fmt.Errorf("subscribe to %s: %w", partition, err)

@@ -122,7 +122,8 @@ func (t *Transport) sendTo(ctx context.Context, name string, msgs []*transport.M
 			if serverCode(err) == codeNoTopic && !r.takes(msgs[indexes[n]].Topic) {
 				err = fmt.Errorf("%w: %s does not exist", transport.ErrUnroutable, r.partitions[partition])
 			}
-			if errs[indexes[n]] = err; err != nil {
+			errs[indexes[n]] = err
+			if err != nil {
 				t.routes.Delete(name) // the topic may have been deleted
 			}
 		}
@@ -185,7 +186,8 @@ func (t *Transport) inspectRoute(ctx context.Context, name string, r *route) err
 	for _, partition := range stats {
 		r.partitions = append(r.partitions, t.fullName(partition.name))
 	}
-	if r.restOn(name, stats); len(stats.subscriptions()) == 0 {
+	r.restOn(name, stats)
+	if len(stats.subscriptions()) == 0 {
 		r.patterns = nil
 	} else if t.cfg.Topic != "" {
 		recorded, err := t.admin.stats(ctx, t.patternsTopic())

@@ -24,7 +24,8 @@ func (c *Config) normalizeAddress() {
 	c.addressErr = errors.Join(c.splitURL(), hostsErr)
 	c.Hosts = append(c.Hosts, listed...)
 	if c.addressErr != nil {
-		c.URL, c.Hosts = "", nil
+		c.URL = ""
+		c.Hosts = nil
 	}
 }
 
@@ -42,7 +43,8 @@ func (c *Config) splitURL() error {
 			c.Hosts = append(c.Hosts, net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)))
 		}
 	}
-	c.URL, c.ambiguous = u.WithHost(u.Hosts[0]), u.Ambiguous
+	c.URL = u.WithHost(u.Hosts[0])
+	c.ambiguous = u.Ambiguous
 	return nil
 }
 

@@ -182,13 +182,15 @@ func (c Config) withDefaults() Config {
 	}
 	a.Connection.TLSConfig = c.TLS
 	if a.Exchange.GenerateName == nil && a.Exchange.Type == "" {
-		a.Exchange.Type, a.Exchange.Durable = "topic", true
+		a.Exchange.Type = "topic"
+		a.Exchange.Durable = true
 	}
 	if a.Exchange.GenerateName != nil && c.Exchange == "" && a.Exchange.GenerateName("topic") == "" {
 		c.WatermillQueues = true // the default exchange routes only by the names of queues
 	}
 	if a.Queue.GenerateName == nil {
-		a.Queue.GenerateName, a.Queue.Durable = wmamqp.GenerateQueueNameTopicName, true
+		a.Queue.GenerateName = wmamqp.GenerateQueueNameTopicName
+		a.Queue.Durable = true
 	}
 	if a.QueueBind.GenerateRoutingKey == nil {
 		a.QueueBind.GenerateRoutingKey = sameName

@@ -58,7 +58,8 @@ func firstRoute(h amqp091.Table, queue string) (exchange, key string) {
 		case from == queue:
 			return e, k
 		default:
-			exchange, key = e, k
+			exchange = e
+			key = k
 		}
 	}
 	return exchange, key

@@ -181,7 +181,8 @@ func (c *consumerCounter) count(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	c.ch, c.ready = ch, q.Messages
+	c.ch = ch
+	c.ready = q.Messages
 	return q.Consumers, nil
 }
 

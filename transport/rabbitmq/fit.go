@@ -69,7 +69,8 @@ func fitTable(b []byte, limit int) []byte {
 			break
 		}
 		field := b[:len(b)-len(rest)]
-		if b = rest; !bytes.Equal(field, mark) {
+		b = rest
+		if !bytes.Equal(field, mark) {
 			fields = append(fields, field)
 			size += len(field)
 		}

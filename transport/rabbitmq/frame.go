@@ -112,7 +112,8 @@ func largest(h, keep amqp091.Table) (name string, ok bool) {
 	largestSize := -1
 	for k, v := range h {
 		if n, err := valueBytes(v); err == nil && n+len(k) > largestSize && keep[k] == nil && k != headerCut {
-			name, largestSize = k, n+len(k)
+			name = k
+			largestSize = n + len(k)
 		}
 	}
 	return name, largestSize >= 0

@@ -52,7 +52,8 @@ func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *t
 	}
 	if d.Headers[headerDeaths] != nil && !takes(came) && !takes(m.Topic) {
 		if topic := c.detourTopic(queue, patterns, d); topic != "" {
-			came, configured = topic, true
+			came = topic
+			configured = true
 		}
 	}
 	if came == m.Topic || !configured && (transport.CheckTopic(came) != nil || !takes(came) || takes(m.Topic) && !c.sentTo(came, m.Topic)) {

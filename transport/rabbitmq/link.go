@@ -82,7 +82,9 @@ func (l *link) tryLocked(ctx context.Context) *dialing {
 	dctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.cfg.DialTimeout*time.Duration(len(l.cfg.hosts()))+time.Second)
 	d := &dialing{cancel: cancel, done: make(chan struct{})}
 	l.trying = d
-	old, at, first := l.cur, l.next, l.host
+	old := l.cur
+	at := l.next
+	first := l.host
 	l.cur = nil
 	go func() {
 		defer close(d.done)
@@ -124,7 +126,8 @@ func (l *link) dialAny(ctx context.Context, first int) (*conn, error) {
 func (l *link) tried(d *dialing) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.trying, l.failed = nil, d.err
+	l.trying = nil
+	l.failed = d.err
 	switch {
 	case d.err != nil:
 		d.err = unavailable(d.err)

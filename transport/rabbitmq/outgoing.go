@@ -25,7 +25,10 @@ type outgoing struct {
 	err     error
 }
 
-func (o *outgoing) answer(err error) { o.done, o.err = true, err }
+func (o *outgoing) answer(err error) {
+	o.done = true
+	o.err = err
+}
 
 // outgoing makes a publishing of a message, or answers it when the broker must
 // not see it: a name that is too long would close the whole connection.
@@ -56,7 +59,8 @@ func (c Config) outgoing(m *transport.Message, frameMax int) *outgoing {
 	to.setProperties(&pub)
 	hideRoutes(pub.Headers)
 	o.pub = pub
-	o.exchange, o.key = to.Exchange, to.Key
+	o.exchange = to.Exchange
+	o.key = to.Key
 	if err := c.check(o, frameMax); err != nil {
 		o.answer(refused(err))
 	}

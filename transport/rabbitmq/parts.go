@@ -29,7 +29,8 @@ func (t *Transport) split(src transport.Source) (parts []part) {
 		i := slices.IndexFunc(parts, func(p part) bool { return p.cfg.Queues[src.Group] == queue })
 		if i < 0 {
 			p := part{new(*t), src}
-			p.cfg.Queues, p.src.Topics = map[string]string{src.Group: queue}, nil
+			p.cfg.Queues = map[string]string{src.Group: queue}
+			p.src.Topics = nil
 			i, parts = len(parts), append(parts, p)
 		}
 		parts[i].src.Topics = append(parts[i].src.Topics, topic)

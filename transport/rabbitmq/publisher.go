@@ -37,7 +37,8 @@ func (p *publisher) send(ctx context.Context, all []*outgoing, declare exchanges
 	}
 	for len(windows) > 0 {
 		w := open(windows[0])
-		if windows = windows[1:]; len(w) == 0 {
+		windows = windows[1:]
+		if len(w) == 0 {
 			continue
 		}
 		cause := p.sendWindow(ctx, w, declare)
@@ -129,7 +130,8 @@ func (p *publisher) confirmChannel(ctx context.Context) (*confirmChannel, error)
 		p.mu.Lock()
 		var l *confirmChannel
 		if n := len(p.idle); n > 0 {
-			l, p.idle = p.idle[n-1], p.idle[:n-1]
+			l = p.idle[n-1]
+			p.idle = p.idle[:n-1]
 		}
 		p.mu.Unlock()
 		switch {
@@ -222,7 +224,8 @@ func (p *publisher) check(ctx context.Context, f func(c *conn) error) error {
 // close waits for what is on its way out. The link is closed before.
 func (p *publisher) close() {
 	p.mu.Lock()
-	p.closed, p.idle = true, nil
+	p.closed = true
+	p.idle = nil
 	p.mu.Unlock()
 	p.closing.Wait()
 }

@@ -198,7 +198,9 @@ func (c Config) declareVariant(ctx context.Context, co *conn, name, deadLetterTo
 func (c Config) queueOn(ch *amqp091.Channel, q queueSpec) error {
 	o := c.AMQP.Queue
 	if c.Queue == AsIs { // the settings describe the user's queue, not the ones beside it
-		o.Durable, o.AutoDelete, o.Exclusive = true, false, false
+		o.Durable = true
+		o.AutoDelete = false
+		o.Exclusive = false
 	}
 	_, err := ch.QueueDeclare(q.name, o.Durable, o.AutoDelete, o.Exclusive, false, q.args)
 	return err

@@ -399,7 +399,8 @@ func (r *receiver) forgotten(ctx context.Context) bool {
 func (r *receiver) batch(ctx context.Context) (batch []transport.Delivery, over bool) {
 	r.mu.Lock()
 	raws, redelivered, over := r.queued, r.redelivered, r.over
-	r.queued, r.redelivered = nil, nil
+	r.queued = nil
+	r.redelivered = nil
 	r.mu.Unlock()
 	for range raws {
 		r.inFlight.add()

@@ -70,7 +70,8 @@ func (c Config) validateRoutes() (errs []error) {
 func (c Config) routeExchange(name string) (kind string, found bool) {
 	for _, r := range c.Routes {
 		if r.Exchange == name {
-			kind, found = max(kind, r.ExchangeType), true
+			kind = max(kind, r.ExchangeType)
+			found = true
 		}
 	}
 	return kind, found
@@ -158,12 +159,14 @@ func (c Config) configuredTopic(queue string, patterns []string, d *amqp091.Deli
 		}
 		rank := 0
 		for _, better := range [...]bool{broker.MatchAny(patterns, topic), r.Type != "", r.Key == key, topic == named} {
-			if rank *= 2; better {
+			rank *= 2
+			if better {
 				rank++
 			}
 		}
 		if rank > bestRank || rank == bestRank && topic < best {
-			best, bestRank = topic, rank
+			best = topic
+			bestRank = rank
 		}
 	}
 	for topic, r := range c.Routes {

@@ -57,7 +57,8 @@ func (t *Transport) unparkBatch(ctx context.Context, co *conn, ch *amqp091.Chann
 		if !ok {
 			break
 		}
-		fetched, bytes = append(fetched, d), bytes+len(d.Body)
+		fetched = append(fetched, d)
+		bytes = bytes + len(d.Body)
 		copies = append(copies, &outgoing{key: queue, pub: publishing(d, withoutDeaths(d.Headers))})
 	}
 	t.shared.publish.send(ctx, copies, t.cfg.declareExchange)

@@ -77,7 +77,8 @@ func decimal(d amqp091.Decimal) string {
 	digits := strconv.FormatInt(int64(d.Value), 10)
 	sign := ""
 	if d.Value < 0 {
-		sign, digits = "-", digits[1:]
+		sign = "-"
+		digits = digits[1:]
 	}
 	scale := int(d.Scale)
 	if scale == 0 {

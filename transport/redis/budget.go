@@ -32,7 +32,8 @@ func (b *readBudget) bytes() int {
 func (b *readBudget) failed() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.limit, b.failure = max(minReadBytes, cmp.Or(b.limit, maxReadBytes)/4), time.Now()
+	b.limit = max(minReadBytes, cmp.Or(b.limit, maxReadBytes)/4)
+	b.failure = time.Now()
 }
 
 func (b *readBudget) succeeded(size int, took time.Duration) {

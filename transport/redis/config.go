@@ -124,7 +124,8 @@ func (c Config) newClient() (goredis.UniversalClient, string, error) {
 	}
 	if c.Options != nil {
 		o := *c.Options
-		o.ContextTimeoutEnabled, o.PoolSize = true, cmp.Or(o.PoolSize, defaultPoolSize)
+		o.ContextTimeoutEnabled = true
+		o.PoolSize = cmp.Or(o.PoolSize, defaultPoolSize)
 		o.Dialer = watchProgress(o.Dialer, o.DialTimeout, o.TLSConfig)
 		hosts := cmp.Or(o.MasterName, strings.Join(slices.Sorted(slices.Values(o.Addrs)), ","))
 		return goredis.NewUniversalClient(&o), fmt.Sprintf("%s/%d", hosts, o.DB), nil
@@ -142,7 +143,9 @@ func (c Config) newClient() (goredis.UniversalClient, string, error) {
 	if err != nil {
 		return nil, "", errors.New("invalid Config.URL: expected redis:// or rediss://, a database number, and only parameters of go-redis")
 	}
-	o.ContextTimeoutEnabled, o.PoolSize, o.DialerRetries = true, cmp.Or(o.PoolSize, defaultPoolSize), 1
+	o.ContextTimeoutEnabled = true
+	o.PoolSize = cmp.Or(o.PoolSize, defaultPoolSize)
+	o.DialerRetries = 1
 	o.Dialer = watchProgress(nil, o.DialTimeout, o.TLSConfig)
 	return goredis.NewClient(o), fmt.Sprintf("%s/%d", o.Addr, o.DB), nil
 }

@@ -92,7 +92,8 @@ func (c *progressConn) Write(b []byte) (written int, _ error) {
 			return written, err
 		}
 		n, err := c.Conn.Write(part)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

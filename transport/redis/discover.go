@@ -47,7 +47,8 @@ func (t *Transport) discover(ctx context.Context, wildcards, listed []string) ([
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if all := broker.Union(d.wildcards, wildcards); len(all) > len(d.wildcards) {
-		d.wildcards, d.due = all, time.Time{}
+		d.wildcards = all
+		d.due = time.Time{}
 	}
 	began := time.Now()
 	if began.Before(d.due) {
@@ -99,7 +100,8 @@ var globCharacter = regexp.MustCompile(`[*?[\]\\]`)
 func (t *Transport) scan(ctx context.Context, node *goredis.Client, cursor uint64, known []string) (uint64, error) {
 	d := &t.discovery
 	keys, next, err := node.ScanType(ctx, cursor, globCharacter.ReplaceAllString(t.cfg.Prefix, `\$0`)+"*", keysPerScan, "stream").Result()
-	if t.followPrimary(ctx, err); err != nil {
+	t.followPrimary(ctx, err)
+	if err != nil {
 		return cursor, fmt.Errorf("SCAN: %w", err)
 	}
 	keys = slices.DeleteFunc(keys, func(key string) bool {

@@ -52,7 +52,8 @@ func (r *reader) fetch(ctx context.Context, limit int) ([]record, error) {
 	// Polling many streams takes many scripts, and must not be due again before it has ended.
 	pollInterval := maxBlock * time.Duration(1+len(r.streams)/streamsPerScript)
 	if time.Since(r.polled) > pollInterval || len(r.unread) > 0 && len(r.streams) <= fewStreams {
-		r.unread, r.polled = append(r.unread, without(r.streams, r.unread)...), time.Now()
+		r.unread = append(r.unread, without(r.streams, r.unread)...)
+		r.polled = time.Now()
 	}
 	switch {
 	case len(r.unread) == 0:
@@ -102,7 +103,8 @@ func (r *reader) readBacklog(ctx context.Context, mode string, queue *[]string, 
 		if mode == readOrdered {
 			r.advance(streams[i], records, cursor{item[string](result, 1), item[int64](result, 2)})
 		}
-		all, size = append(all, records...), size+bytes
+		all = append(all, records...)
+		size = size + bytes
 	}
 	r.budget.succeeded(size, time.Since(began))
 	if item[int64](reply, 3) == 1 {

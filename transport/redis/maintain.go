@@ -26,7 +26,8 @@ func (t *Transport) maintainGroup(ctx context.Context, group string) error {
 	for streams := range slices.Chunk(streamsOf(&t.declared, group), streamsPerScript) {
 		retentions := make([]any, len(streams))
 		for i, stream := range streams {
-			if retentions[i] = retention; !trimmed[stream] {
+			retentions[i] = retention
+			if !trimmed[stream] {
 				retentions[i] = -1
 			}
 		}

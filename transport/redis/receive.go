@@ -65,7 +65,9 @@ func (r *reader) run(ctx context.Context, deliver func(context.Context, []transp
 		}
 		r.sharing.ordered.LoadOrStore(r.src.Group, new(sync.Once))
 		receiver.Log = func(rec record) string { return rec.stream }
-		receiver.Ack, receiver.Renew, receiver.Release = r.commit, r.renewLease, r.releaseLease
+		receiver.Ack = r.commit
+		receiver.Renew = r.renewLease
+		receiver.Release = r.releaseLease
 	} else {
 		receiver.Stranded = r.stranded
 	}

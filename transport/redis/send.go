@@ -101,7 +101,8 @@ func (t *Transport) sendPipeline(ctx context.Context, msgs []*transport.Message)
 	results := t.sendValid(ctx, valid, queueCommands)
 	for i := range errs {
 		if errs[i] == nil {
-			errs[i], results = results[0], results[1:]
+			errs[i] = results[0]
+			results = results[1:]
 		}
 	}
 	return errs
@@ -202,7 +203,8 @@ func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClie
 	}
 	var unreplicated error
 	if wait != nil {
-		if unreplicated = t.replicated(wait); failure == nil {
+		unreplicated = t.replicated(wait)
+		if failure == nil {
 			failure = unreplicated
 		}
 	}
@@ -210,7 +212,8 @@ func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClie
 	for i := range entries {
 		// When the connection fails, go-redis also sets the error of commands that have a reply.
 		added, err := result(i)
-		if errs[i] = unreplicated; !added {
+		errs[i] = unreplicated
+		if !added {
 			errs[i] = fmt.Errorf("stream %s: %w", entries[i].Stream, cmp.Or(err, failure, errMalformedReply))
 		}
 	}

@@ -53,7 +53,8 @@ func (r *reader) stranded(ctx context.Context, held []record) []record {
 	if !r.cfg.DotNetCAP && !r.isShared(r.src.Group) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		if _ = r.maintainGroup(ctx, r.src.Group); !r.isShared(r.src.Group) { // CAP may just have joined
+		_ = r.maintainGroup(ctx, r.src.Group)
+		if !r.isShared(r.src.Group) { // CAP may just have joined
 			return nil
 		}
 	}

@@ -121,14 +121,19 @@ func (l *poller) UnmarshalMessage(row wmsql.Scanner) (wmsql.Row, error) {
 func (l *poller) begin(freed int) {
 	l.turn = l.r.takeTurn(l.done)
 	now := time.Now()
-	l.limit, l.from, l.began = min(freed, maxTake, (l.r.window+1)/2), l.last, now
+	l.limit = min(freed, maxTake, (l.r.window+1)/2)
+	l.from = l.last
+	l.began = now
 	// Resuming after the last seq avoids dead index entries, but misses late commits until
 	// the next full poll. An ordered group therefore always polls from the start.
 	if l.last == 0 || l.r.group.ordered || !now.Before(l.nextFull) && (l.pause > 0 || now.Sub(l.full) >= l.r.cfg.PollInterval) {
-		l.from, l.full = 0, now
+		l.from = 0
+		l.full = now
 	}
 	if !l.again.IsZero() && !now.Before(l.again) {
-		l.from, l.full, l.again = 0, now, time.Time{}
+		l.from = 0
+		l.full = now
+		l.again = time.Time{}
 	}
 	l.timer = time.AfterFunc(l.r.cfg.RequestTimeout, func() { l.r.lose(errNoAnswer) })
 }
@@ -177,7 +182,11 @@ func (l *poller) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.
 		l.adaptPollBytes(cut != nil)
 		fatal = cmp.Or(cut, fatal)
 	}
-	l.taken, l.failure, l.result, l.rows, l.bytes = nil, nil, nil, 0, 0
+	l.taken = nil
+	l.failure = nil
+	l.result = nil
+	l.rows = 0
+	l.bytes = 0
 	switch {
 	case err == nil && fatal != nil:
 		l.r.lose(unavailable(fatal))
@@ -185,8 +194,10 @@ func (l *poller) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.
 		l.failed = 0
 	default:
 		// Retry from the start: a poll that skips the failing rows would reset the count.
-		taken, l.last = nil, 0
-		if l.failed++; l.failed > maxFailed || l.r.noTable(err) {
+		taken = nil
+		l.last = 0
+		l.failed++
+		if l.failed > maxFailed || l.r.noTable(err) {
 			l.r.lose(l.r.classify(l.r.failed(err))) // unless it ends, which is why
 		}
 	}

@@ -97,7 +97,9 @@ func (p *postgres) insert(ctx context.Context, in *insertion) (bool, error) {
 // values of concurrent senders.
 func (p *postgres) insertQuery(rows []inserted, generation int64) wmsql.Query {
 	n := len(rows)
-	topics, ids, groups := make([]string, n), make([]string, n), make([]string, n)
+	topics := make([]string, n)
+	ids := make([]string, n)
+	groups := make([]string, n)
 	headers, bodies := make([][]byte, n), make([][]byte, n)
 	for i, r := range rows {
 		topics[i], ids[i], groups[i], headers[i], bodies[i] = r.topic, r.id, "{"+list(r.groups)+"}", r.headers, r.body

@@ -134,7 +134,8 @@ func (t *Transport) remember(src transport.Source) {
 	earlier := t.declared[key]
 	src.Topics = slices.Concat(earlier.Topics, src.Topics)
 	slices.Sort(src.Topics)
-	src.Topics, src.Ordered = slices.Compact(src.Topics), src.Ordered || earlier.Ordered
+	src.Topics = slices.Compact(src.Topics)
+	src.Ordered = src.Ordered || earlier.Ordered
 	t.declared[key] = src
 }
 

@@ -53,7 +53,8 @@ func (r *receiver) sweep(ctx context.Context) error {
 			return err
 		}
 		deleted += p.old
-		from, more = p.last, p.old == sweepRows
+		from = p.last
+		more = p.old == sweepRows
 	}
 	for range sweepPages {
 		p, err := r.dialect.sweepPage(ctx, r.swept.Load(), r.cfg.MaxAge)

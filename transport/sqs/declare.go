@@ -193,7 +193,8 @@ func (t *Transport) setUp(ctx context.Context, q *queue, patterns []string) erro
 func (q *queue) assume(topic string) bool {
 	_, known := q.due[topic]
 	if !known && q.wasSubscribed(topic) {
-		q.due[topic], known = overdue(), true
+		q.due[topic] = overdue()
+		known = true
 		q.known.Store(topic, recorded)
 	}
 	return known
@@ -212,7 +213,8 @@ func (t *Transport) findSubscription(ctx context.Context, q *queue, topic string
 		return nil, classify(err)
 	}
 	i := slices.IndexFunc(all, q.receives)
-	if q.listed[topic] = i >= 0; i >= 0 {
+	q.listed[topic] = i >= 0
+	if i >= 0 {
 		return &all[i], nil
 	}
 	q.known.CompareAndSwap(topic, recorded, unverified)

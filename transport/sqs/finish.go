@@ -62,15 +62,19 @@ func (t *Transport) listAll(ctx context.Context, routes []*route) (failed []*rou
 			case err == nil:
 				succeeded++
 			case kindOf(err) == throttled:
-				routes, cause, limited = append(routes, r), err, true
+				routes = append(routes, r)
+				cause = err
+				limited = true
 			default:
-				failed, cause = append(failed, r), err
+				failed = append(failed, r)
+				cause = err
 			}
 		}
 		if len(routes) == 0 || succeeded == 0 && !limited { // a stop does not wait for a broker that is down
 			break
 		}
-		if rate = min(finishRate, 2*rate); limited {
+		rate = min(finishRate, 2*rate)
+		if limited {
 			rate = max(1, succeeded)
 		}
 		if deadline, _ := ctx.Deadline(); !next.Before(deadline) || broker.Sleep(ctx, time.Until(next)) != nil {

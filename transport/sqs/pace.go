@@ -29,7 +29,8 @@ func (p *pace) fetched(n int, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	fitting := time.Duration(n) * min(p.minLease/3, broker.Timeout/2) / max(took, time.Millisecond)
-	p.batch, p.transfer = max(1, min(int(fitting), 2*p.batch, maxBatch)), took
+	p.batch = max(1, min(int(fitting), 2*p.batch, maxBatch))
+	p.transfer = took
 }
 
 func (p *pace) timedOut() {

@@ -52,7 +52,8 @@ func (t *Transport) routeOf(topic string) *route {
 func (r *route) changed(created time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.expires, r.created = time.Time{}, created
+	r.expires = time.Time{}
+	r.created = created
 }
 
 // deleted records that the topic does not exist, so its earlier messages went to no successor.
@@ -63,7 +64,8 @@ func (r *route) deleted() (listed bool) {
 	if !errors.Is(r.refusal, transport.ErrUnroutable) { // otherwise another listing would find nothing new
 		r.expires = time.Time{}
 	}
-	r.created, r.covered = time.Time{}, r.sent
+	r.created = time.Time{}
+	r.covered = r.sent
 	return !r.listed.IsZero()
 }
 
@@ -131,10 +133,14 @@ func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, err
 		refusal = errNotListed // a bus may discard what is unroutable
 	}
 	if target != r.target {
-		r.unchecked, r.resume = time.Time{}, time.Time{}
+		r.unchecked = time.Time{}
+		r.resume = time.Time{}
 	}
 	r.target, r.refusal, r.expires, r.listing, r.listed = target, refusal, time.Now().Add(age), all, began
-	r.delays, r.failure, r.covered, r.since = 0, nil, max(r.covered, sent), began
+	r.delays = 0
+	r.failure = nil
+	r.covered = max(r.covered, sent)
+	r.since = began
 	return target, refusal
 }
 
@@ -263,7 +269,9 @@ func (t *Transport) dropTarget(ctx context.Context, r *route, target subscriptio
 	current := target.arn != "" && target == r.target
 	lost := current && r.unchecked.After(r.checked)
 	if current {
-		r.target, r.expires, r.unchecked = subscription{}, time.Time{}, time.Time{}
+		r.target = subscription{}
+		r.expires = time.Time{}
+		r.unchecked = time.Time{}
 	}
 	r.mu.Unlock()
 	if lost {

@@ -52,7 +52,8 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 		if groups[o.group] {
 			limit = 1 // concurrent requests could reorder the key
 		}
-		byTopic[o.topic], groups[o.group] = append(byTopic[o.topic], o), true
+		byTopic[o.topic] = append(byTopic[o.topic], o)
+		groups[o.group] = true
 	}
 	t.sendAll(ctx, byTopic, limit)
 	return errs
@@ -106,7 +107,8 @@ func batches(byTopic map[string][]outgoing) (all [][]outgoing) {
 			for ; n < min(len(msgs), maxBatch) && size+msgs[n].size() <= maxMessageBytes; n++ {
 				size += msgs[n].size()
 			}
-			all, msgs = append(all, msgs[:n]), msgs[n:]
+			all = append(all, msgs[:n])
+			msgs = msgs[n:]
 		}
 	}
 	return all

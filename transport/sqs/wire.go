@@ -70,9 +70,11 @@ func (t *Transport) encode(m *transport.Message) (content, error) {
 	}
 	c := content{string(m.Body), encodeHeaders(broker.Headers(m), limit-2)} // two are the transport's own
 	if c.text == "" {
-		c.text, c.attributes[attributeBody] = "-", bodyEmpty
+		c.text = "-"
+		c.attributes[attributeBody] = bodyEmpty
 	} else if !isText(c.text) {
-		c.text, c.attributes[attributeBody] = base64.StdEncoding.EncodeToString(m.Body), bodyBase64
+		c.text = base64.StdEncoding.EncodeToString(m.Body)
+		c.attributes[attributeBody] = bodyBase64
 	}
 	if size := c.size(); size > maxMessageBytes {
 		return content{}, fmt.Errorf("message has %d bytes with its headers, and with a binary body in base64; SNS allows %d", size, maxMessageBytes)
@@ -128,7 +130,8 @@ func decode(m types.Message, topicOf func(arn string) string) (_ *transport.Mess
 	// A raw message of gocap may have an envelope as its body.
 	if c.attributes[transport.HeaderTopic] == "" && c.attributes[attributeHeaders] == "" && json.Unmarshal([]byte(c.text), &e) == nil &&
 		e.Type == "Notification" && strings.HasPrefix(e.TopicARN, "arn:") && e.Message != nil {
-		c.text, origin = *e.Message, e.TopicARN
+		c.text = *e.Message
+		origin = e.TopicARN
 		if e.MessageID != "" {
 			id = e.MessageID // SNS may deliver one message as several
 		}

@@ -106,7 +106,8 @@ func (c testCase) check(tb TB, tr transport.Transport, wait time.Duration, cut f
 		}
 	})
 	e := newEnv(tb, tr, wait)
-	e.cut, e.omitTopic = cut, c.omitTopic
+	e.cut = cut
+	e.omitTopic = c.omitTopic
 	c.run(e)
 }
 

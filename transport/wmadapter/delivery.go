@@ -112,7 +112,8 @@ func (it *item) ack() {
 
 // settle is called under the mutex, once for each ack that is dealt with.
 func (r *receiver) settle() {
-	if r.acking--; r.acking == 0 {
+	r.acking--
+	if r.acking == 0 {
 		signal(r.settled)
 	}
 }

@@ -50,7 +50,8 @@ func openKafka(ctx context.Context, s *site) (b logBroker, _ error) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	b.gocap, b.watermillTopic = kafka.New(kafka.Config{Brokers: cli.Kafka(), Prefix: prefix}), name
+	b.gocap = kafka.New(kafka.Config{Brokers: cli.Kafka(), Prefix: prefix})
+	b.watermillTopic = name
 	b.send = func(ctx context.Context, lines []line) func() error {
 		var result kgo.FirstErrPromise
 		for _, l := range lines {
@@ -78,12 +79,14 @@ func openKafka(ctx context.Context, s *site) (b logBroker, _ error) {
 	}
 	b.publisher = func() (message.Publisher, error) {
 		cfg := wmkafka.DefaultSaramaSyncPublisherConfig()
-		cfg.Version, cfg.Producer.RequiredAcks = sarama.V2_8_0_0, sarama.WaitForAll
+		cfg.Version = sarama.V2_8_0_0
+		cfg.Producer.RequiredAcks = sarama.WaitForAll
 		return wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: addrs, Marshaler: wmkafka.DefaultMarshaler{}, OverwriteSaramaConfig: cfg}, watermill.NopLogger{})
 	}
 	b.subscriber = func() (message.Subscriber, error) {
 		cfg := wmkafka.DefaultSaramaSubscriberConfig()
-		cfg.Version, cfg.Consumer.Offsets.Initial = sarama.V2_8_0_0, sarama.OffsetOldest
+		cfg.Version = sarama.V2_8_0_0
+		cfg.Consumer.Offsets.Initial = sarama.OffsetOldest
 		return wmkafka.NewSubscriber(wmkafka.SubscriberConfig{
 			Brokers: addrs, Unmarshaler: wmkafka.DefaultMarshaler{}, OverwriteSaramaConfig: cfg, ConsumerGroup: prefix + "watermill",
 		}, watermill.NopLogger{})
@@ -120,7 +123,8 @@ func openNATS(ctx context.Context, s *site) (b logBroker, _ error) {
 	}
 	s.later(func(context.Context) error { conn.Close(); return nil })
 	js, err := jetstream.New(conn)
-	b.gocap, b.watermillTopic = nats.New(nats.Config{URL: url}), subject
+	b.gocap = nats.New(nats.Config{URL: url})
+	b.watermillTopic = subject
 	b.send = func(_ context.Context, lines []line) func() error {
 		futures := make([]jetstream.PubAckFuture, len(lines))
 		for i, l := range lines {
@@ -191,7 +195,8 @@ func openRedis(_ context.Context, s *site) (b logBroker, _ error) {
 	client, stream := goredis.NewClient(opts), prefix+topic
 	s.closeLater(client)
 	s.later(func(ctx context.Context) error { return client.Del(ctx, client.Keys(ctx, prefix+"*").Val()...).Err() })
-	b.gocap, b.watermillTopic = redis.New(redis.Config{URL: url, Prefix: prefix}), stream
+	b.gocap = redis.New(redis.Config{URL: url, Prefix: prefix})
+	b.watermillTopic = stream
 	b.send = func(ctx context.Context, lines []line) func() error {
 		_, err := client.Pipelined(ctx, func(pipe goredis.Pipeliner) error {
 			for _, l := range lines {

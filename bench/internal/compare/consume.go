@@ -115,7 +115,8 @@ func (s *site) emptyQueue(store *gormstore.Store, dsn string, sub subscribe.Subs
 	return func(ctx context.Context) (measure, error) {
 		m, err := timed(s.messages, func() error {
 			o := settledCounts(busOptions(store, s.rabbit(), sub), t)
-			o.DefaultGroupName, o.Concurrency = s.group(), workers
+			o.DefaultGroupName = s.group()
+			o.Concurrency = workers
 			if _, err := s.start(ctx, o); err != nil {
 				return err
 			}

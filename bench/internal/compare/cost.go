@@ -29,7 +29,10 @@ func cost(o options) []scenario {
 		variant{"by hand", n, costByHand},
 		variant{"gocap", n, ourCost(func(*cap.Options) {})},
 		variant{"sent rows deleted", n, ourCost(func(o *cap.Options) { o.SucceedMessageExpiredAfter = -1 })},
-		variant{"also KeepOnlyIDsFor", n, ourCost(func(o *cap.Options) { o.SucceedMessageExpiredAfter, o.KeepOnlyIDsFor = -1, 7*24*time.Hour })},
+		variant{"also KeepOnlyIDsFor", n, ourCost(func(o *cap.Options) {
+			o.SucceedMessageExpiredAfter = -1
+			o.KeepOnlyIDsFor = 7 * 24 * time.Hour
+		})},
 	)
 }
 

@@ -48,7 +48,8 @@ func idleRun(start func(ctx context.Context, s *site, dsn string) error) setup {
 		}
 		settle, long := 2*time.Second, 5*time.Second
 		if s.o.smoke {
-			settle, long = 100*time.Millisecond, 300*time.Millisecond
+			settle = 100 * time.Millisecond
+			long = 300 * time.Millisecond
 		}
 		return func(ctx context.Context) (measure, error) {
 			return idleCost(ctx, seen, settle, long)

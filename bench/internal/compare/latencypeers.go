@@ -133,7 +133,9 @@ func (s *site) wmWay(dsn string, tuned bool, handle func(*message.Message) error
 	cfg.Publish.ConfirmDelivery = true
 	handlers, prefetch := 1, 0
 	if tuned {
-		cfg.Publish.ChannelPoolSize, handlers, prefetch = 1, 8, 100
+		cfg.Publish.ChannelPoolSize = 1
+		handlers = 8
+		prefetch = 100
 	}
 	p, err := wmamqp.NewPublisher(cfg, watermill.NopLogger{})
 	if err != nil {

@@ -72,7 +72,8 @@ func rawConsumeWith(workers, perTx int, transact func(context.Context, *pgx.Conn
 				if err != nil {
 					return err
 				}
-				in.perTx, in.transact = perTx, transact
+				in.perTx = perTx
+				in.transact = transact
 				return in.run(ctx, s, dsn, s.messages, workers, func([]byte) {})
 			})
 		}, nil
@@ -185,7 +186,8 @@ func (in *inbox) gather(ctx context.Context, most int) ([]amqp091.Delivery, erro
 			if !ok {
 				return nil, errors.New("the broker has ended the consumer")
 			}
-			if list = append(list, d); in.linger == 0 && len(in.from) == 0 {
+			list = append(list, d)
+			if in.linger == 0 && len(in.from) == 0 {
 				return list, nil
 			}
 			if late == nil {
@@ -219,7 +221,9 @@ func (in *inbox) insert(ctx context.Context, list []amqp091.Delivery) ([][16]byt
 
 func (in *inbox) insertLines(ctx context.Context, list []line) ([][16]byte, error) {
 	rows := make([][16]byte, len(list))
-	messages, headers, bodies := make([][]byte, len(list)), make([][]byte, len(list)), make([][]byte, len(list))
+	messages := make([][]byte, len(list))
+	headers := make([][]byte, len(list))
+	bodies := make([][]byte, len(list))
 	topics := make([]string, len(list))
 	for i, l := range list {
 		h := l.headers

@@ -83,7 +83,8 @@ func readDocuments(ctx context.Context, outbox *mongo.Collection, to chan<- []li
 		if err := json.Unmarshal(d.Headers, &l.headers); err != nil {
 			return err
 		}
-		if list = append(list, l); cursor.RemainingBatchLength() == 0 {
+		list = append(list, l)
+		if cursor.RemainingBatchLength() == 0 {
 			if err := give(ctx, to, list); err != nil {
 				return err
 			}

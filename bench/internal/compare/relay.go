@@ -219,7 +219,8 @@ func (s *site) forwarder(dsn string, to message.Publisher, tuned bool) (func(con
 	schema := wmsql.DefaultPostgreSQLSchema{}
 	cfg := wmsql.SubscriberConfig{OffsetsAdapter: wmsql.DefaultPostgreSQLOffsetsAdapter{}, InitializeSchema: true}
 	if tuned {
-		cfg.PollInterval, schema.SubscribeBatchSize = poll, 1000
+		cfg.PollInterval = poll
+		schema.SubscribeBatchSize = 1000
 	}
 	cfg.SchemaAdapter = schema
 	sub, err := wmsql.NewSubscriber(db, cfg, watermill.NopLogger{})

@@ -32,7 +32,8 @@ func riverTables[TX any](ctx context.Context, d riverdriver.Driver[TX]) error {
 func riverConfig(w *river.Workers, tuned bool) *river.Config {
 	c := &river.Config{Logger: quiet(), Workers: w, Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}}}
 	if tuned {
-		c.FetchCooldown, c.FetchPollInterval = time.Millisecond, poll
+		c.FetchCooldown = time.Millisecond
+		c.FetchPollInterval = poll
 		c.Queues[river.QueueDefault] = river.QueueConfig{MaxWorkers: 1000}
 	}
 	return c

@@ -56,7 +56,8 @@ func keyRunsOver(keys, length int, wait time.Duration, open opener) setup {
 			t.add(len(list))
 			return nil
 		}, subscribe.Ordered(), subscribe.Batch(length, wait)))
-		o.DefaultGroupName, o.KeyRun = s.group(), length
+		o.DefaultGroupName = s.group()
+		o.KeyRun = length
 		svc := &service{site: s, tables: store}
 		if svc.bus, err = s.start(ctx, o); err != nil {
 			return nil, err

@@ -239,7 +239,8 @@ func fleet(o options) []scenario {
 				return measure{}, err
 			}
 			m, err := s.throughput(ctx, t, 0, topics...)
-			m.statements, m.busy = idle.statements, idle.busy
+			m.statements = idle.statements
+			m.busy = idle.busy
 			return m, err
 		})}
 	}

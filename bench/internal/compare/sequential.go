@@ -102,7 +102,9 @@ func keyRoundTrips(o options) (rows []scenario) {
 }
 
 func (s *service) roundTripsToHandler(ctx context.Context, rate int, keyed bool) (measure, error) {
-	t, committed, handled := newTally(s.messages), make([]time.Time, s.messages), make([]time.Time, s.messages)
+	t := newTally(s.messages)
+	committed := make([]time.Time, s.messages)
+	handled := make([]time.Time, s.messages)
 	options := []subscribe.Option{subscribe.Concurrency(16)}
 	if keyed {
 		options = append(options, subscribe.Ordered())

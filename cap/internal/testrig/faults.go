@@ -173,6 +173,7 @@ func (r *Rig) WithFaults(t *testing.T, opts cap.Options, subs ...subscribe.Subsc
 	if opts.Storage == nil {
 		opts.Storage = migratingStore{r.Store}
 	}
-	opts.Storage, opts.Transport = f.Wrap(opts.Storage), FaultyQueue{r.Queue, f}
+	opts.Storage = f.Wrap(opts.Storage)
+	opts.Transport = FaultyQueue{r.Queue, f}
 	return r.Again(t, opts, subs...), f
 }

@@ -69,7 +69,10 @@ func (s *Service) Open(opts cap.Options, tables ...any) (err error) {
 		return errors.Join(fmt.Errorf("tables: %w", err), s.Store.Close())
 	}
 	s.Broker = rabbitmq.New(rabbitmq.Config{URL: s.url, Exchange: "gocap.example"})
-	opts.Storage, opts.Transport, opts.Version, opts.DefaultGroupName = s.Store, s.Broker, s.Version, s.name
+	opts.Storage = s.Store
+	opts.Transport = s.Broker
+	opts.Version = s.Version
+	opts.DefaultGroupName = s.name
 	opts.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("program", s.name)
 	opts.Registry = &subscribe.Registry{} // empty: the programs give their subscriptions
 	opts.FailedRetryInterval = cmp.Or(opts.FailedRetryInterval, 2*time.Second)

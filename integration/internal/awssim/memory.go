@@ -48,7 +48,8 @@ type quota struct {
 }
 
 func (q *quota) take(n int) bool {
-	q.tokens, q.filled = min(q.rate, q.tokens+q.rate*time.Since(q.filled).Seconds()), time.Now()
+	q.tokens = min(q.rate, q.tokens+q.rate*time.Since(q.filled).Seconds())
+	q.filled = time.Now()
 	if q.tokens < float64(n) {
 		return false
 	}
@@ -179,7 +180,8 @@ func (m *Memory) subscribe(topic, endpoint, owner string) string {
 		return m.topics[topic][i].arn
 	}
 	s := subscriber{topic + ":" + m.nextID(), endpoint, owner}
-	m.topics[topic], m.subscriptions[s.arn] = append(m.topics[topic], s), s
+	m.topics[topic] = append(m.topics[topic], s)
+	m.subscriptions[s.arn] = s
 	return s.arn
 }
 

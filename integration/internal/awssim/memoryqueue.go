@@ -35,10 +35,13 @@ func newMessage(r *Request, prefix, id string) *message {
 }
 
 func (q *memoryQueue) receive(r *Request, receipt string) (got []*message) {
-	now, attempt, blocked := time.Now(), r.SQS.ReceiveRequestAttemptID, map[string]bool{}
+	now := time.Now()
+	attempt := r.SQS.ReceiveRequestAttemptID
+	blocked := map[string]bool{}
 	for _, m := range q.messages {
 		if now.Before(m.hidden) {
-			if blocked[m.group] = true; attempt != "" && m.attempt == attempt {
+			blocked[m.group] = true
+			if attempt != "" && m.attempt == attempt {
 				got = append(got, m)
 			}
 		}
@@ -51,7 +54,8 @@ func (q *memoryQueue) receive(r *Request, receipt string) (got []*message) {
 		}
 	}
 	for _, m := range got {
-		m.hidden, m.Attributes = now.Add(time.Duration(r.SQS.VisibilityTimeout)*time.Second), nil
+		m.hidden = now.Add(time.Duration(r.SQS.VisibilityTimeout) * time.Second)
+		m.Attributes = nil
 		if slices.Contains(r.SQS.MessageSystemAttributeNames, "MessageGroupId") {
 			m.Attributes = map[string]string{"MessageGroupId": m.group}
 		}
@@ -67,7 +71,8 @@ func (q *memoryQueue) change(r *Request) {
 		case r.Action == "sqs:DeleteMessageBatch":
 			q.messages = slices.Delete(q.messages, i, i+1)
 		default:
-			q.messages[i].hidden, q.messages[i].attempt = time.Now().Add(time.Duration(e.VisibilityTimeout)*time.Second), ""
+			q.messages[i].hidden = time.Now().Add(time.Duration(e.VisibilityTimeout) * time.Second)
+			q.messages[i].attempt = ""
 		}
 	}
 }

@@ -240,7 +240,8 @@ func (p *Proxy) serveSNS(ctx context.Context, r *Request) *Response {
 	if strings.HasPrefix(r.Action, "sns:Publish") {
 		for _, name := range p.subscribers[topic] {
 			q := p.queue(name)
-			if q.empty = false; q.deleted && res.Status == http.StatusOK {
+			q.empty = false
+			if q.deleted && res.Status == http.StatusOK {
 				res = r.confirm()
 			}
 		}

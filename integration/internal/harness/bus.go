@@ -94,7 +94,10 @@ func Subscribe[T any](topic string, fn func(context.Context, T) error, opts ...s
 // WithSubscriptions sets the subscriptions. It also sets a lease that survives a busy
 // machine, so that handler runs can be counted.
 func WithSubscriptions(subs ...subscribe.Subscription) func(*cap.Options) {
-	return func(o *cap.Options) { o.Subscriptions, o.FallbackWindow = subs, 20*time.Second }
+	return func(o *cap.Options) {
+		o.Subscriptions = subs
+		o.FallbackWindow = 20 * time.Second
+	}
 }
 
 // WithShortLease sets ShortLease. Put it after WithSubscriptions.

@@ -33,7 +33,8 @@ func PulsarProxy(tb testing.TB, node testenv.Pulsar, dial func(ctx context.Conte
 		}
 		addr, answer := node.AdminAddr, func(w io.Writer, r io.Reader) { _, _ = io.Copy(w, r) }
 		if first[0] == 0 { // the length of a frame, and no HTTP method
-			addr, answer = node.Addr, markLookups
+			addr = node.Addr
+			answer = markLookups
 		}
 		server, err := dial(ctx, "tcp", addr)
 		if err != nil {

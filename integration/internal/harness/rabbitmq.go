@@ -81,7 +81,8 @@ func (r *Rabbit) Queue(group string) string { return group + "." + r.Version }
 
 // Options configures a bus to use r.
 func (r *Rabbit) Options(o *cap.Options) {
-	o.Transport, o.Version = r.Transport, r.Version
+	o.Transport = r.Transport
+	o.Version = r.Version
 }
 
 func (r *Rabbit) dial(network, addr string) (net.Conn, error) {
@@ -180,7 +181,8 @@ func (r *Rabbit) Ready(t *testing.T, queue string) (n int) {
 	t.Helper()
 	r.WithChannel(t, func(ch *amqp091.Channel) {
 		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-		if n = q.Messages; err != nil {
+		n = q.Messages
+		if err != nil {
 			n = -1
 		}
 	})

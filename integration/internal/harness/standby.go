@@ -44,7 +44,8 @@ func (r *Replicated) SetSynchronous(tb testing.TB, on bool) {
 	tb.Helper()
 	names, state := "", "async"
 	if on {
-		names, state = "proxied", "sync"
+		names = "proxied"
+		state = "sync"
 	}
 	Must(tb, r.admin.Exec("ALTER SYSTEM SET synchronous_standby_names = '"+names+"'").Error)
 	Must(tb, r.admin.Exec("SELECT pg_reload_conf()").Error)

@@ -229,7 +229,9 @@ func (im *importer) insert(ctx context.Context, in storage.Instance, msgs []mess
 			if (im.noted[m.note] || im.noted[rec.ID.String()]) && m.state != storage.StateSucceeded {
 				continue
 			}
-			if recs, m.outcome.ID = append(recs, rec), rec.ID; m.outcome.Kind != 0 {
+			recs = append(recs, rec)
+			m.outcome.ID = rec.ID
+			if m.outcome.Kind != 0 {
 				outcomes = append(outcomes, m.outcome)
 			}
 		}

@@ -56,11 +56,14 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 	}
 	switch m.state = storage.StateScheduled; {
 	case r.state == "Succeeded":
-		m.state, m.outcome = storage.StateSucceeded, storage.Outcome{Kind: storage.Succeed, After: c.Retention}
+		m.state = storage.StateSucceeded
+		m.outcome = storage.Outcome{Kind: storage.Succeed, After: c.Retention}
 	case r.state == "Failed" && r.retries >= c.FailedRetryCount:
-		m.state, m.outcome = storage.StateFailed, storage.Outcome{Kind: storage.Fail, Attempt: r.retries, After: keepFailed, Error: cmp.Or(reason, "failed in .NET CAP")}
+		m.state = storage.StateFailed
+		m.outcome = storage.Outcome{Kind: storage.Fail, Attempt: r.retries, After: keepFailed, Error: cmp.Or(reason, "failed in .NET CAP")}
 	case r.state == "Failed":
-		m.state, m.outcome = storage.StateRetrying, storage.Outcome{Kind: storage.Retry, Attempt: r.retries, Error: cmp.Or(reason, "failed in .NET CAP")}
+		m.state = storage.StateRetrying
+		m.outcome = storage.Outcome{Kind: storage.Retry, Attempt: r.retries, Error: cmp.Or(reason, "failed in .NET CAP")}
 	case box == storage.Outbox && (r.state == "Delayed" || r.state == "Queued") && r.expires != "":
 		m.state = storage.StateDelayed
 		if rec.DueAt, err = time.ParseInLocation(time.DateTime, r.expires, c.Zone); err != nil {

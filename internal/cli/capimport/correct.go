@@ -35,13 +35,15 @@ func (im *importer) correct(ctx context.Context, box storage.Box, m message) err
 		notes = append(notes, id.String())
 	}
 	for _, note := range notes {
-		if delete(im.noted, note); !im.DryRun {
+		delete(im.noted, note)
+		if !im.DryRun {
 			if err := im.notes.Delete(ctx, note); err != nil {
 				return err
 			}
 		}
 	}
-	if im.Corrected++; im.DryRun || len(stale) == 0 {
+	im.Corrected++
+	if im.DryRun || len(stale) == 0 {
 		return nil
 	}
 	rows := storage.Filter{Box: box, IDs: stale}
@@ -67,7 +69,8 @@ func (im *importer) compare(box storage.Box, m message) (stale []storage.ID, dif
 		if row.Erased || givenUp && im.noted[m.note] { // by an operator, not by an interrupted correction
 			return nil, false
 		}
-		if open[row.ID] = true; givenUp || !m.describes(row) {
+		open[row.ID] = true
+		if givenUp || !m.describes(row) {
 			stale = append(stale, row.ID)
 		}
 	}

@@ -96,7 +96,11 @@ func (p pass) read(ctx context.Context, db *gorm.DB, schema string, after int64)
 		if err := rows.Scan(&r.id, &version, &r.name, &group, &content, &r.added, &expires, &r.state, &retries); err != nil {
 			return nil, fmt.Errorf("read CAP's table %s: %w", table, err)
 		}
-		r.version, r.group, r.content, r.expires, r.retries = version.String, group.String, content.String, expires.String, int(retries.Int32)
+		r.version = version.String
+		r.group = group.String
+		r.content = content.String
+		r.expires = expires.String
+		r.retries = int(retries.Int32)
 		page = append(page, r)
 	}
 	return page, rows.Err()

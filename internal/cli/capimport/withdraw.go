@@ -25,7 +25,8 @@ func identify(box storage.Box, rec *storage.Record) identity {
 }
 
 func (im *importer) readOpen(ctx context.Context, box storage.Box) error {
-	im.open, im.unfinished = map[identity][]*storage.Row{}, map[identity]bool{}
+	im.open = map[identity][]*storage.Row{}
+	im.unfinished = map[identity]bool{}
 	filter := storage.Filter{Box: box, States: []storage.State{storage.StateScheduled, storage.StateDelayed, storage.StateRetrying, storage.StateFailed}}
 	for page := (storage.Page{Limit: storage.MaxPage}); ; {
 		found, err := im.To.List(ctx, filter, page)
@@ -85,7 +86,8 @@ func (im *importer) withdraw(ctx context.Context, box storage.Box, m message) (e
 		default:
 			err = im.asMember(ctx, storage.Instance{Box: box, Version: row.Version, Lease: lease}, func(member storage.Member) error {
 				taken, err := member.TakeOver(ctx, storage.Query{IDs: done})
-				if done = done[:len(taken)]; err == nil && len(taken) > 0 {
+				done = done[:len(taken)]
+				if err == nil && len(taken) > 0 {
 					_, err = member.Settle(ctx, storage.Outcome{ID: row.ID, Kind: storage.Succeed, After: im.Retention})
 				}
 				return err
@@ -94,7 +96,8 @@ func (im *importer) withdraw(ctx context.Context, box storage.Box, m message) (e
 		if err != nil {
 			return err
 		}
-		if im.Withdrawn += len(done); len(done) == 0 {
+		im.Withdrawn += len(done)
+		if len(done) == 0 {
 			im.refuse(box, m.row, errInUse)
 		}
 	}

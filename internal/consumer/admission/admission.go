@@ -76,7 +76,8 @@ func (s Snapshot) estimate() capacity {
 	}
 	c, cost := capacity{load: max(0, s.Rows-s.OtherVersions), running: s.Workers * s.BatchSize, measured: s.Measured}, s.Mean
 	if s.Stalled >= StallAfter && !s.leavesToBroker() {
-		cost, c.measured = max(cost, s.Stalled), true
+		cost = max(cost, s.Stalled)
+		c.measured = true
 	}
 	span := horizon
 	if s.Ordered {
@@ -85,8 +86,10 @@ func (s Snapshot) estimate() capacity {
 	// Busy subscriptions divide the pool's workers among themselves.
 	workerTime := min(span*time.Duration(s.Workers), span*time.Duration(s.PoolSize)/time.Duration(s.BusyOthers+1))
 	c.ahead = int(min(workerTime/max(cost/time.Duration(s.BatchSize), 1), time.Duration(s.Window)))
-	if c.slow = c.total() < s.Window; s.waitsLong() { // it must never keep the receiver waiting
-		c.slow, c.ahead = true, min(c.ahead, s.Window/2)
+	c.slow = c.total() < s.Window
+	if s.waitsLong() { // it must never keep the receiver waiting
+		c.slow = true
+		c.ahead = min(c.ahead, s.Window/2)
 	}
 	if c.slow && s.BatchHandler { // a free worker takes what waits, however little
 		c.ahead = (c.ahead + s.BatchSize - 1) / s.BatchSize * s.BatchSize

@@ -17,9 +17,11 @@ type TenantTurn struct {
 // free returns the unused capacity for any tenant, and for those that may start. The rows of a
 // tenant that may not start never keep the others out.
 func (t TenantTurn) free() (forAny, forStartable int) {
-	forAny, forStartable = t.Capacity, t.Capacity
+	forAny = t.Capacity
+	forStartable = t.Capacity
 	for tenant, rows := range t.Fetched {
-		if forAny -= rows; t.MayStart(tenant) {
+		forAny -= rows
+		if t.MayStart(tenant) {
 			forStartable -= rows
 		}
 	}
@@ -60,7 +62,10 @@ func (t TenantTurn) Choose(page storage.TenantPage, after string, maxBytes int) 
 		}
 		for _, r := range group[:max(0, min(len(group), depth-t.Waiting[after]))] {
 			if maxBytes >= 0 {
-				rows, maxBytes, forAny, forStartable = append(rows, r), maxBytes-r.Bytes, forAny-1, forStartable-1
+				rows = append(rows, r)
+				maxBytes = maxBytes - r.Bytes
+				forAny = forAny - 1
+				forStartable = forStartable - 1
 			}
 		}
 	}
@@ -71,7 +76,8 @@ func byTenant(rows []storage.TenantRow) (groups [][]storage.TenantRow) {
 	first := 0
 	for i := range rows {
 		if i+1 == len(rows) || rows[i+1].Tenant != rows[i].Tenant {
-			groups, first = append(groups, rows[first:i+1]), i+1
+			groups = append(groups, rows[first:i+1])
+			first = i + 1
 		}
 	}
 	return groups

@@ -74,7 +74,8 @@ func JoinBatch[T any](ctx context.Context, fn BatchFunc[T], v T) error {
 			batch = &typedBatch[T]{fn: fn, values: make([]T, 0, len(a.members))}
 		}
 		batch.values, a.batch.handler, a.batch.joined = append(batch.values, v), batch, append(a.batch.joined, m)
-		m.ctx, m.fromNext = ctx, errGoexit
+		m.ctx = ctx
+		m.fromNext = errGoexit
 		m.joined.Store(true)
 		a.continueBatch() //nolint:contextcheck // one message's context must not reach the others
 	})
@@ -90,7 +91,8 @@ func (a *attempt) callBatch(ctx context.Context) {
 	infos := make([]Info, 0, len(a.members))
 	for i := range a.members {
 		m := &a.members[i]
-		if m.decode(); m.err == nil {
+		m.decode()
+		if m.err == nil {
 			infos = append(infos, m.info)
 		}
 	}
@@ -129,7 +131,8 @@ func (a *attempt) continueBatch() {
 	}
 	m.call(a.batch.ctx)
 	m.rest.Do(func() { // it has not joined
-		if a.noteResult(m); m.needsRollback() && a.inbox.begun() {
+		a.noteResult(m)
+		if m.needsRollback() && a.inbox.begun() {
 			a.batch.rollback.Store(true)
 		}
 		a.continueBatch()
@@ -164,10 +167,12 @@ func (a *attempt) handleBatch() {
 			m.fromNext = errDeferred
 		default:
 			m.fromNext = result
-			t.handled, t.result = !c.usedTx.Load() && !errors.Is(result, storage.ErrConflict), result
+			t.handled = !c.usedTx.Load() && !errors.Is(result, storage.ErrConflict)
+			t.result = result
 		}
 		if result != nil {
-			t.result, failed[t.Key] = result, t.Key != ""
+			t.result = result
+			failed[t.Key] = t.Key != ""
 		}
 	}
 }
@@ -230,7 +235,8 @@ func (c *batchCall) handlerContext() (ctx context.Context, stop func()) {
 	stops := make([]func() bool, len(c.joined))
 	for i, m := range c.joined {
 		end := func() { cancel(context.Cause(m.ctx)) }
-		if stops[i] = context.AfterFunc(m.ctx, end); m.ctx.Err() != nil {
+		stops[i] = context.AfterFunc(m.ctx, end)
+		if m.ctx.Err() != nil {
 			end()
 		}
 	}
@@ -247,7 +253,8 @@ func (c *batchCall) deadline() (first time.Time, ok bool) {
 	first, ok = c.ctx.Deadline()
 	for _, m := range c.joined {
 		if at, has := m.ctx.Deadline(); has && (!ok || at.Before(first)) {
-			first, ok = at, true
+			first = at
+			ok = true
 		}
 	}
 	return first, ok

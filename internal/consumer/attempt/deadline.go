@@ -35,7 +35,8 @@ func (c *clock) pause() (resume func()) {
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.ends, c.paused = c.ends.Add(time.Since(c.paused)), time.Time{}
+		c.ends = c.ends.Add(time.Since(c.paused))
+		c.paused = time.Time{}
 		c.timer.Reset(time.Until(c.ends))
 	}
 }

@@ -182,7 +182,8 @@ func (j *job) start(next, work context.Context, tasks []*task) *attempt {
 func (j *job) dropFinished(ctx context.Context) bool {
 	finished, ids := map[storage.ID]bool{}, make([]storage.ID, len(j.tasks))
 	for i, t := range j.tasks {
-		ids[i], finished[t.ID] = t.ID, true
+		ids[i] = t.ID
+		finished[t.ID] = true
 	}
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
@@ -221,7 +222,8 @@ func (j *job) release(t *task) {
 
 // block ends a task that has not succeeded, and keeps later ones with its key from running.
 func (j *job) block(t *task) {
-	if t.done = true; t.Key == "" {
+	t.done = true
+	if t.Key == "" {
 		return
 	}
 	if j.blocked == nil {

@@ -97,7 +97,8 @@ func (j *job) releaseReplaced(t *task) {
 		between[0].Behind = between[1:]
 		j.rt.cfg.Executor.Release(between[0])
 	}
-	t.Row, t.replaced = head, nil
+	t.Row = head
+	t.replaced = nil
 }
 
 // commitReplacing stores the success of a task together with the end of the rows that it replaces. tx may be nil.

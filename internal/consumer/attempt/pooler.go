@@ -122,7 +122,8 @@ func (p *poolerLimit) raise() {
 	p.limit = raised(p.limit)
 	p.changed = time.Now()
 	if p.limit > p.peak {
-		p.limit, p.peak = 0, 0
+		p.limit = 0
+		p.peak = 0
 	}
 }
 

@@ -52,7 +52,8 @@ func (s *scope) StartHandler(ctx context.Context) error {
 }
 
 func (s *scope) Failed() {
-	if s.member.failed.Store(true); s.wrote.Load() && !s.aborted.Swap(true) {
+	s.member.failed.Store(true)
+	if s.wrote.Load() && !s.aborted.Swap(true) {
 		s.member.aborted.Add(1)
 	}
 }
@@ -101,7 +102,9 @@ func (s *scope) UseTx() error {
 // messages whose effects remain, so that a waiting duplicate repeats them.
 func (s *scope) protectKeys() error {
 	const both = 1<<handlercall.Safe | 1<<handlercall.Tracker
-	m, rt, role := s.member, s.member.attempt.rt, uint32(1)<<s.role
+	m := s.member
+	rt := s.member.attempt.rt
+	role := uint32(1) << s.role
 	switch {
 	case !s.InBatch():
 		return nil
@@ -129,7 +132,8 @@ func (s *scope) KeyOutsideTx() error {
 	if err := m.stopReplacing(); err != nil {
 		return err
 	}
-	if m.keyOutside.Store(true); !a.shared() || a.rt.Joins && !m.handler().BeginsTx && !a.batch.usedTx.Load() {
+	m.keyOutside.Store(true)
+	if !a.shared() || a.rt.Joins && !m.handler().BeginsTx && !a.batch.usedTx.Load() {
 		return nil
 	}
 	return m.aloneForKey()
@@ -149,7 +153,8 @@ func (s *scope) Alone() error {
 // alone lets no further member start. The first member then has the attempt to itself, unless that
 // is speculative. Any other is deferred.
 func (m *member) alone() error {
-	if m.attempt.closed.Store(true); !m.attempt.shared() {
+	m.attempt.closed.Store(true)
+	if !m.attempt.shared() {
 		return nil
 	}
 	return m.isolate()

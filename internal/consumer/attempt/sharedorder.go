@@ -12,7 +12,10 @@ import (
 // and they must agree in all that HandlerOf does not cover.
 func SharedOrder(name string, sequential bool, members []Route) Route {
 	r := members[0]
-	r.Name, r.Topic, r.Sequential, r.Members = name, "", sequential, members
+	r.Name = name
+	r.Topic = ""
+	r.Sequential = sequential
+	r.Members = members
 	r.BeginsTx = slices.ContainsFunc(members, func(m Route) bool { return m.BeginsTx })
 	r.Handle = func(ctx context.Context, m *transport.Message) error {
 		if member := r.member(m.Topic); member != nil {

@@ -50,7 +50,8 @@ func (w *operatorWatch) stop() {
 		return
 	}
 	w.mu.Lock()
-	if w.stopped = true; w.cancel != nil {
+	w.stopped = true
+	if w.cancel != nil {
 		w.cancel()
 	}
 	w.mu.Unlock()

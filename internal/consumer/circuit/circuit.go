@@ -136,7 +136,8 @@ type Probe struct {
 // TakeProbe uses up the probe that Allows has offered. It returns nil if the breaker is closed.
 func (b *Breaker) TakeProbe(tenant string) (p *Probe) {
 	b.ifOpen(func(o *opening) {
-		if p = (&Probe{opening: o, tenant: tenant}); o.hasSpare(tenant) {
+		p = (&Probe{opening: o, tenant: tenant})
+		if o.hasSpare(tenant) {
 			o.spare--
 			o.used[tenant]++
 			return
@@ -170,7 +171,8 @@ func (b *Breaker) Return(p *Probe) {
 			o.spare++
 			o.used[p.tenant]--
 		default:
-			o.next, o.interval = time.Now(), p.interval
+			o.next = time.Now()
+			o.interval = p.interval
 		}
 	})
 }
@@ -179,7 +181,8 @@ func (b *Breaker) Return(p *Probe) {
 func (b *Breaker) Advance(d time.Duration) (in time.Duration) {
 	b.ifOpen(func(o *opening) {
 		o.next = o.next.Add(-d)
-		if in = time.Until(o.next); d > 0 {
+		in = time.Until(o.next)
+		if d > 0 {
 			o.timer.Reset(in)
 		}
 	})
@@ -259,7 +262,8 @@ func (b *Breaker) history(m Message) failures {
 	default:
 		return f
 	}
-	f.first, f.last = b.tick, b.tick
+	f.first = b.tick
+	f.last = b.tick
 	return f
 }
 
@@ -321,5 +325,6 @@ func (b *Breaker) CloseIfIdle() (closed bool) {
 
 func (b *Breaker) close() {
 	b.open.timer.Stop()
-	b.open, b.recent = nil, b.recent[:0]
+	b.open = nil
+	b.recent = b.recent[:0]
 }

@@ -91,7 +91,9 @@ func (b *Broadcast) Prepare(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("subscribe.Broadcast needs the metadata table: %w", err)
 	}
-	b.cursor, b.since, b.missed = next, next.at, len(rows) > 0 || !complete
+	b.cursor = next
+	b.since = next.at
+	b.missed = len(rows) > 0 || !complete
 	return nil
 }
 
@@ -136,7 +138,8 @@ func (b *Broadcast) poll(ctx context.Context) error {
 	} else if !complete {
 		b.miss(ctx, errBehind)
 	}
-	if b.cfg.Polling.Record(err, b.cfg.PollInterval+statementTimeout); err == nil {
+	b.cfg.Polling.Record(err, b.cfg.PollInterval+statementTimeout)
+	if err == nil {
 		b.cursor = next
 		b.checkRate()
 	} else if ctx.Err() == nil {
@@ -152,10 +155,12 @@ func (b *Broadcast) handleAll(ctx context.Context, rows []storage.ID, read curso
 		unread[id] = true
 	}
 	err := b.cfg.Tables.eachRow(ctx, storage.Inbox, rows, func(rec *storage.Record) {
-		if delete(unread, rec.ID); !b.accept(rec) {
+		delete(unread, rec.ID)
+		if !b.accept(rec) {
 			return
 		}
-		if b.count++; read.stale() {
+		b.count++
+		if read.stale() {
 			b.miss(ctx, errBehind)
 		} else if ctx.Err() == nil {
 			b.handle(ctx, rec)
@@ -189,7 +194,8 @@ func (b *Broadcast) handle(ctx context.Context, rec *storage.Record) {
 	var call sync.WaitGroup // runtime.Goexit must not end the polls
 	call.Go(func() {
 		b.runner.CallDirect(handlercall.WithBroadcast(ctx), ctx, row, identity.Message(rec), func(traced context.Context, err error) {
-			if b.cfg.Running.End(err, 0); err != nil {
+			b.cfg.Running.End(err, 0)
+			if err != nil {
 				b.miss(traced, fmt.Errorf("message %s: %w", rec.MessageID, err))
 			} else {
 				b.runner.ReportHandled()
@@ -227,6 +233,7 @@ func (b *Broadcast) checkRate() {
 			slog.String("group", b.cfg.Group), slog.String("subscriber", b.cfg.Name), slog.Int("limit", maxRate))
 	}
 	if elapsed >= rateInterval {
-		b.since, b.count = time.Now(), 0
+		b.since = time.Now()
+		b.count = 0
 	}
 }

@@ -74,7 +74,8 @@ func (f *feed) take() (p page) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.open = slices.DeleteFunc(f.open, func(p page) bool { return time.Since(p.created) > pageTime }); len(f.open) > 0 {
-		p, f.open = f.open[0], f.open[1:]
+		p = f.open[0]
+		f.open = f.open[1:]
 		return p
 	}
 	return page{storage.Entry{Kind: f.kind, Name: storage.ID(ids.New()).String() + " " + f.topic}, time.Now()}

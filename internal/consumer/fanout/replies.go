@@ -121,7 +121,8 @@ func (r *Replies) Wait(ctx context.Context, topic string, request storage.ID) (*
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if w.count--; w.count == 0 && r.waiting[name] == w {
+	w.count--
+	if w.count == 0 && r.waiting[name] == w {
 		delete(r.waiting, name)
 	}
 	if w.arrivedWithoutTenant {
@@ -153,7 +154,8 @@ func (r *Replies) Run(ctx context.Context) {
 		names := slices.Collect(maps.Keys(r.waiting))
 		r.lastErr = err
 		r.mu.Unlock()
-		if err = nil; len(names) == 0 {
+		err = nil
+		if len(names) == 0 {
 			select {
 			case <-r.wake:
 			case <-ctx.Done():
@@ -207,7 +209,8 @@ func (r *Replies) finish(reply *storage.Record, err error, names ...string) {
 	defer r.mu.Unlock()
 	for _, name := range names {
 		if w := r.waiting[name]; w != nil {
-			w.reply, w.err = reply, err
+			w.reply = reply
+			w.err = err
 			close(w.done)
 			delete(r.waiting, name)
 		}

@@ -78,7 +78,8 @@ func (r *Resolver) ApplyAliases(ctx context.Context, list []Alias, others ...str
 
 func (r *Resolver) applyAlias(ctx context.Context, a Alias, version string) error {
 	other := *a.rec
-	other.MessageID, other.Version = a.id, version
+	other.MessageID = a.id
+	other.Version = version
 	known, err := r.awaitStoredAs(ctx, &other)
 	if known == nil || !arrivedWith(known, a.rec.Body) {
 		return err

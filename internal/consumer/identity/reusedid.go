@@ -145,7 +145,8 @@ func (r *Resolver) asReused(ctx context.Context, rec *storage.Record) *storage.R
 	r.Log.Error(ctx, "a message with a known id and a different body is kept as failed", r.Group,
 		slog.String("group", r.Group), slog.String("topic", rec.Topic), slog.String("msg_id", rec.MessageID), r.Log.Tenant(rec.Headers))
 	failed := *rec
-	failed.MessageID, failed.Shared = idAsReused(rec), false
+	failed.MessageID = idAsReused(rec)
+	failed.Shared = false
 	m := Message(rec)
 	difference := otherBody
 	if javaKeys(m.Headers) != "" { // its id includes the body

@@ -61,12 +61,15 @@ func (l *Limiter) Run(ctx context.Context, done <-chan struct{}) {
 		}
 		wait, wakeable, err := c.round(ctx)
 		if c.failed = err != nil; c.failed {
-			wait, wakeable = retry.Next(), false
+			wait = retry.Next()
+			wakeable = false
 		} else {
 			retry.Reset()
 		}
 		l.cfg.Report(ctx, err, wait)
-		if next, wake = nil, nil; wait > 0 {
+		next = nil
+		wake = nil
+		if wait > 0 {
 			next = time.After(wait)
 		}
 		if wakeable {
@@ -86,8 +89,10 @@ func (c *claimer) round(ctx context.Context) (wait time.Duration, wakeable bool,
 	defer cancel()
 	plan, target, busy := c.plan()
 	if plan.Wanted == 0 {
-		c.own, c.others = claim{}, nil
-		if c.rename(); c.failed {
+		c.own = claim{}
+		c.others = nil
+		c.rename()
+		if c.failed {
 			_, err = c.read(ctx)
 			return 0, true, err
 		}
@@ -144,8 +149,11 @@ func (c *claimer) plan() (plan claim, target int, busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	used := c.used(time.Now())
-	plan, busy = c.own, len(c.waiters)+c.wanted+c.running+c.pending > 0
-	if plan.Wanted, c.wanted = max(c.wanted, used+len(c.waiters), len(c.starts)+c.pending), c.running; len(c.waiters) > 0 && c.cfg.Interval > 0 {
+	plan = c.own
+	busy = len(c.waiters)+c.wanted+c.running+c.pending > 0
+	plan.Wanted = max(c.wanted, used+len(c.waiters), len(c.starts)+c.pending)
+	c.wanted = c.running
+	if len(c.waiters) > 0 && c.cfg.Interval > 0 {
 		plan.Wanted += queued
 	}
 	if plan.Wanted = min(plan.Wanted, c.cfg.N); plan.Wanted == 0 {
@@ -154,10 +162,13 @@ func (c *claimer) plan() (plan claim, target int, busy bool) {
 	}
 	target, scarce := c.target(plan)
 	if len(c.others) > 0 && (plan.Turn == 0 || scarce && c.started && time.Since(c.turned) >= turnTicks*c.tick()) {
-		plan.Turn, c.turned, c.started = lastTurn(c.others)+1, time.Now(), false
+		plan.Turn = lastTurn(c.others) + 1
+		c.turned = time.Now()
+		c.started = false
 		target, _ = c.target(plan)
 	}
-	plan.Held, c.allowed = max(target, used), min(c.allowed, target)
+	plan.Held = max(target, used)
+	c.allowed = min(c.allowed, target)
 	return plan, target, busy
 }
 
@@ -170,12 +181,16 @@ func (c *claimer) write(ctx context.Context, plan claim) error {
 		c.rename()
 		return err
 	}
-	c.own, c.written = plan, begun
+	c.own = plan
+	c.written = begun
 	return nil
 }
 
 // rename begins a new claim, which a late write or deletion of an earlier one cannot change.
-func (c *claimer) rename() { c.own.name, c.written = c.prefix+rand.Text(), time.Time{} }
+func (c *claimer) rename() {
+	c.own.name = c.prefix + rand.Text()
+	c.written = time.Time{}
+}
 
 // leave keeps a claim only for the starts that still count, in parts that expire with them.
 func (c *claimer) leave(ctx context.Context) error {
@@ -235,7 +250,8 @@ func (l *Limiter) claims(ctx context.Context) ([]claim, error) {
 	}
 	claims := make([]claim, len(entries))
 	for i, e := range entries {
-		if claims[i].name = e.Name; json.Unmarshal(e.Value, &claims[i]) != nil || claims[i].Held < 0 || claims[i].Wanted < 0 {
+		claims[i].name = e.Name
+		if json.Unmarshal(e.Value, &claims[i]) != nil || claims[i].Held < 0 || claims[i].Wanted < 0 {
 			return nil, fmt.Errorf("the metadata entry %s of kind %s is damaged; delete it", e.Name, e.Kind)
 		}
 	}

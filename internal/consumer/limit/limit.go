@@ -153,6 +153,7 @@ func (l *Limiter) allow(ctx context.Context, n int, until time.Time) {
 		l.term = &term{ctx, time.AfterFunc(l.cfg.Lease, cancel)}
 	}
 	l.term.timer.Reset(time.Until(until))
-	l.allowed, l.until = n, until
+	l.allowed = n
+	l.until = until
 	l.notify()
 }

@@ -56,7 +56,8 @@ func (p *Permit) Start(maxWait time.Duration) bool {
 	if !p.awaitStart(begun.Add(maxWait)) {
 		return false
 	}
-	if p.count(); l.grants.remove(p.granted) { // so that the next permit need not wait here too
+	p.count()
+	if l.grants.remove(p.granted) { // so that the next permit need not wait here too
 		p.granted = p.started.Add(-min(begun.Sub(p.granted), maxLead))
 		l.grants.add(p.granted)
 	}
@@ -79,7 +80,8 @@ func (p *Permit) awaitStart(until time.Time) bool {
 			return most > 0
 		}
 		free := l.starts[len(l.starts)-most].Add(l.cfg.window())
-		if l.resume = free; free.After(until) {
+		l.resume = free
+		if free.After(until) {
 			return false
 		}
 		l.mu.Unlock()

@@ -23,7 +23,8 @@ func fairShare(n int, own claim, others []claim) (share, spare int) {
 	all := append(slices.Clone(others), own)
 	slices.SortFunc(all, func(a, b claim) int { return cmp.Compare(a.Wanted, b.Wanted) })
 	for len(all) > 0 && all[0].Wanted <= n/len(all) {
-		n, all = n-all[0].Wanted, all[1:]
+		n = n - all[0].Wanted
+		all = all[1:]
 	}
 	if len(all) == 0 {
 		return own.Wanted, n

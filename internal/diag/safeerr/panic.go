@@ -27,7 +27,8 @@ func WithPanicSite(err error) error {
 		case f.Function == "runtime.gopanic":
 			next = true
 		case next && !strings.HasPrefix(f.Function, "runtime.") && !strings.HasPrefix(f.Function, "internal/"):
-			p.site, next = fmt.Sprintf("%s (%s:%d)", f.Function, f.File, f.Line), false
+			p.site = fmt.Sprintf("%s (%s:%d)", f.Function, f.File, f.Line)
+			next = false
 		}
 	}
 	return p

@@ -47,7 +47,8 @@ func Explain(body []byte, t reflect.Type) (problem string) {
 		if f.Quoted && !DecodesItself(f.Type) {
 			var text string
 			err = json.Unmarshal(raw, &text)
-			raw, expected = []byte(text), expected+", inside a string"
+			raw = []byte(text)
+			expected = expected + ", inside a string"
 		}
 		if err = errors.Join(err, json.Unmarshal(raw, reflect.New(f.Type).Interface())); err != nil {
 			problem = Problem(w.path, expected)

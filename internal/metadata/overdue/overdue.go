@@ -58,10 +58,14 @@ func Correct(ctx context.Context, store storage.Storage, version string, backlog
 
 func lateness(ctx context.Context, op storage.Operator, version string, w storage.Waiting, running []attempt, paused []Subscription) (late time.Duration) {
 	var longest time.Duration
-	excused, rows, keys := map[string]time.Duration{}, map[string]bool{}, map[[2]string]bool{}
+	excused := map[string]time.Duration{}
+	rows := map[string]bool{}
+	keys := map[[2]string]bool{}
 	for _, a := range running {
 		ran := time.Since(a.Since)
-		excused[a.Subscriber], longest, rows[a.ID] = max(excused[a.Subscriber], ran), max(longest, ran), true
+		excused[a.Subscriber] = max(excused[a.Subscriber], ran)
+		longest = max(longest, ran)
+		rows[a.ID] = true
 	}
 	page := storage.Page{Limit: storage.MaxPage, Oldest: true, Unfinished: true}
 	unfinished := storage.Filter{Box: storage.Inbox, Version: version, Group: w.Group, States: []storage.State{storage.StateScheduled, storage.StateRetrying, storage.StateFailed}}
@@ -78,11 +82,13 @@ func lateness(ctx context.Context, op storage.Operator, version string, w storag
 			if r.Final || keys[key] { // only the head of a key can be late
 				continue
 			}
-			if keys[key] = r.Key != ""; !rows[r.ID.String()] {
+			keys[key] = r.Key != ""
+			if !rows[r.ID.String()] {
 				late = max(late, -r.DueIn-excused[r.Subscriber])
 			}
 		}
-		if page.After = l.Next; l.Next == 0 {
+		page.After = l.Next
+		if l.Next == 0 {
 			return late
 		}
 	}

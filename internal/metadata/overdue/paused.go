@@ -41,7 +41,8 @@ func leaveOutPaused(ctx context.Context, store storage.Storage, version string, 
 				worst = s
 			}
 		}
-		backlogs[i].Overdue, backlogs[i].Age = worst.Overdue, worst.Age
+		backlogs[i].Overdue = worst.Overdue
+		backlogs[i].Age = worst.Age
 	}
 	return paused
 }

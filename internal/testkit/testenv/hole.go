@@ -146,7 +146,8 @@ func (h *Hole) Forget() {
 func (h *Hole) ForgetAt(text string) <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.at, h.fell = strings.ToUpper(text), make(chan struct{})
+	h.at = strings.ToUpper(text)
+	h.fell = make(chan struct{})
 	return h.fell
 }
 

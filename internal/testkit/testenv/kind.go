@@ -35,7 +35,8 @@ type Kind struct {
 // Production returns the kind with the settings that the manual asks of a production
 // server, for Installed and Container.
 func (k Kind) Production() Kind {
-	k.fast, k.production = slices.Concat(k.durable, k.binlog), true
+	k.fast = slices.Concat(k.durable, k.binlog)
+	k.production = true
 	return k
 }
 

@@ -81,7 +81,8 @@ func mongoSetOfOne(name, role string) Kind {
 
 func mongoRouter() Kind {
 	k := mongoDB()
-	k.programs, k.ready = condaProgram("mongos", k.Conda), mongoAnswers
+	k.programs = condaProgram("mongos", k.Conda)
+	k.ready = mongoAnswers
 	k.process = func(o own) (node, error) {
 		program, err := k.find("mongos")
 		if err != nil {

@@ -45,8 +45,10 @@ func (p *process) start() error {
 	}
 	defer func() { _ = log.Close() }()
 	cmd := exec.Command(p.args[0], p.args[1:]...) //nolint:gosec // a server program that was looked for
-	cmd.Dir, cmd.Env = p.dir, p.env
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Dir = p.dir
+	cmd.Env = p.env
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := ownGroup(cmd, p.user); err != nil {
 		return err
 	}
@@ -58,7 +60,8 @@ func (p *process) start() error {
 		defer close(exited)
 		_ = cmd.Wait() // the server's log shows how it ended
 	}()
-	p.cmd, p.exited = cmd, exited
+	p.cmd = cmd
+	p.exited = exited
 	if p.watch {
 		return p.startGuard()
 	}

@@ -143,7 +143,8 @@ func newForTest(tb testing.TB, k Kind, o own) *Server {
 	if _, err := k.Binaries(); err != nil && ComposeAnswers() != nil {
 		Missing(tb, fmt.Sprintf("cannot start a private %s server: install Docker or %s, or set %s", k.Name, k.installation(), k.BinFolder))
 	}
-	o.dir, o.watch = tb.TempDir(), true
+	o.dir = tb.TempDir()
+	o.watch = true
 	o.settings = append(k.durable, o.settings...)
 	s, err := k.own(o)
 	if err != nil {
@@ -263,7 +264,8 @@ func (s *Server) end(killed bool, how func(node) error) error {
 	if !s.running {
 		return nil
 	}
-	s.running, s.killed = false, killed
+	s.running = false
+	s.killed = killed
 	if err := how(s.node); err != nil {
 		return s.failed("end", err)
 	}

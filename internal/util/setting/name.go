@@ -15,7 +15,8 @@ func Find(t reflect.Type, key string) (field string, exact bool) {
 	best := min(2, len(key)/6) + 1 // short words resemble too many others
 	for f := range t.Fields() {
 		if d := editDistance(key, strings.ToLower(f.Name)); d < best && supported(f.Type) {
-			field, best = f.Name, d
+			field = f.Name
+			best = d
 		}
 	}
 	return field, best == 0

@@ -41,7 +41,8 @@ func Diff(from, to string) []Part {
 				*s = step{removing, removing.x + 1, removing.y}
 			}
 			for s.x < len(a) && s.y < len(b) && a[s.x] == b[s.y] {
-				s.x, s.y = s.x+1, s.y+1
+				s.x = s.x + 1
+				s.y = s.y + 1
 			}
 			if s.x == len(a) && s.y == len(b) {
 				return s.parts(a, b)
@@ -59,7 +60,8 @@ func (s *step) parts(a, b []string) []Part {
 	}
 	parts, same := p.parts(a, b), a[p.x:s.x]
 	if last := &parts[len(parts)-1]; s.x-s.y > p.x-p.y {
-		last.Removed, same = last.Removed+a[p.x], same[1:]
+		last.Removed = last.Removed + a[p.x]
+		same = same[1:]
 	} else {
 		last.Added += b[p.y]
 	}

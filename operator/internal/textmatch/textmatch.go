@@ -138,7 +138,8 @@ func unescape(body []byte) []byte {
 
 func around(body []byte, start, end int) string {
 	const margin = 30
-	start, end = max(start-margin, 0), min(end+margin, len(body))
+	start = max(start-margin, 0)
+	end = min(end+margin, len(body))
 	blank := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
 	line := strings.Join(strings.FieldsFunc(strings.ToValidUTF8(string(body[start:end]), " "), blank), " ")
 	if start > 0 {

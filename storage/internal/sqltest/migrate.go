@@ -134,7 +134,8 @@ func ConcurrentStarts(t *testing.T, open func(i int) (*gormstore.Store, error)) 
 	for i := range errs {
 		wg.Go(func() {
 			s, err := open(i)
-			if errs[i] = err; err != nil {
+			errs[i] = err
+			if err != nil {
 				return
 			}
 			if err = s.Migrate(t.Context()); err == nil {

@@ -17,7 +17,8 @@ import (
 // PollTenants polls the subscription of Incoming.
 func PollTenants(ctx context.Context, m storage.Member, q storage.TenantQuery) (storage.TenantPage, error) {
 	poller, _ := storage.As[storage.TenantPoller](m)
-	q.Group, q.Subscriber = "g", "s"
+	q.Group = "g"
+	q.Subscriber = "s"
 	return poller.PollTenants(ctx, q)
 }
 

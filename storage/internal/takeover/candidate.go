@@ -76,7 +76,8 @@ func Remainder(q storage.Query, found []Candidate, taken []*storage.Record) stor
 	queues := make([]storage.Lane, len(q.Lanes))
 	for _, c := range found {
 		l := &queues[c.Lane]
-		l.Group, l.Subscriber = q.Lanes[c.Lane].Group, q.Lanes[c.Lane].Subscriber
+		l.Group = q.Lanes[c.Lane].Group
+		l.Subscriber = q.Lanes[c.Lane].Subscriber
 		l.After = c.position()
 		if !got[c.Seq] {
 			l.Limit++

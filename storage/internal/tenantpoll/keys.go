@@ -50,16 +50,20 @@ func (p *Poller) addHeads(ctx context.Context, m storage.Member, ix Index, s Sel
 				if counts[r.Tenant] == s.Depth {
 					return true
 				}
-				if r.After = key; heads[key].Tenant == r.Tenant { // tenants can share a key
-					rows, s.skipped[heads[key].ID] = append(rows, heads[key]), true
+				r.After = key
+				if heads[key].Tenant == r.Tenant { // tenants can share a key
+					rows = append(rows, heads[key])
+					s.skipped[heads[key].ID] = true
 					counts[r.Tenant]++
 				}
 			}
 			if !r.More {
 				done = !wraps[r.Tenant]
-				r.After, wraps[r.Tenant] = "", false
+				r.After = ""
+				wraps[r.Tenant] = false
 			}
-			r.Keys, r.More = nil, false
+			r.Keys = nil
+			r.More = false
 			return done || counts[r.Tenant] == s.Depth
 		})
 	}

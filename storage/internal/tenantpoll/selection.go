@@ -40,7 +40,8 @@ func (s Selection) Filter(tenants []string, first func(tenants []string, limit i
 		}
 		read, wanted := map[string]int{}, map[string][]storage.TenantRow{}
 		for _, r := range rows {
-			if read[r.Tenant]++; len(wanted[r.Tenant]) < s.Depth && s.wants(r.ID, r.Owner) {
+			read[r.Tenant]++
+			if len(wanted[r.Tenant]) < s.Depth && s.wants(r.ID, r.Owner) {
 				wanted[r.Tenant] = append(wanted[r.Tenant], r)
 			}
 		}

@@ -37,7 +37,9 @@ func (e *Notifier) Tell(committed bool) {
 	e.mu.Lock()
 	funcs := e.funcs
 	if !e.ended {
-		e.ended, e.committed, e.funcs = true, committed, nil
+		e.ended = true
+		e.committed = committed
+		e.funcs = nil
 	}
 	e.mu.Unlock()
 	for _, f := range funcs {

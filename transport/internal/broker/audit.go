@@ -55,7 +55,8 @@ func (a *Auditor) LostMore(ctx context.Context, key, text string) {
 	}
 	l := a.losses[key]
 	news := time.Since(l.detected) >= LossVisible || text != l.text && time.Since(l.logged) >= a.Interval
-	l.text, l.detected = text, time.Now()
+	l.text = text
+	l.detected = time.Now()
 	if news {
 		l.logged = l.detected
 	}
@@ -131,7 +132,9 @@ func (a *Auditor) refresh(ctx context.Context, limit time.Duration, inspect func
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.risks, a.inspected, a.exceeded = risks, time.Now(), 0
+	a.risks = risks
+	a.inspected = time.Now()
+	a.exceeded = 0
 	if ctx.Err() != nil {
 		a.exceeded = limit
 	}

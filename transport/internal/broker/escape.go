@@ -29,9 +29,11 @@ func Unescape(s, marker string) string {
 	var out []byte
 	for s != "" {
 		if b, ok := escaped(s, marker); ok {
-			out, s = append(out, b), s[len(marker)+2:]
+			out = append(out, b)
+			s = s[len(marker)+2:]
 		} else {
-			out, s = append(out, s[0]), s[1:]
+			out = append(out, s[0])
+			s = s[1:]
 		}
 	}
 	return string(out)

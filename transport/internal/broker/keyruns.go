@@ -88,7 +88,8 @@ func keyRuns(msgs []*transport.Message) (previous []int, longest int) {
 			if found {
 				previous[i] = r.last
 			}
-			runs[key], longest = run{i, r.length + 1}, max(longest, r.length+1)
+			runs[key] = run{i, r.length + 1}
+			longest = max(longest, r.length+1)
 		}
 	}
 	return previous, longest

@@ -64,7 +64,8 @@ func (w *window[R]) hold(entries []*entry[R]) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range entries {
-		w.held[e], e.through = struct{}{}, e.record
+		w.held[e] = struct{}{}
+		e.through = e.record
 		if w.log == nil {
 			continue
 		}
@@ -101,7 +102,8 @@ func (w *window[R]) take(decode func(R) *transport.Message, partition func(R) st
 			e.message = decode(e.record)
 		}
 		d := &delivery[R]{window: w, entry: e, message: e.message, partition: partition}
-		batch[i], e.message = d, nil
+		batch[i] = d
+		e.message = nil
 		if partition != nil {
 			batch[i] = partitioned[R]{d}
 		}
@@ -115,7 +117,8 @@ func (w *window[R]) take(decode func(R) *transport.Message, partition func(R) st
 func (w *window[R]) acknowledge(e *entry[R]) {
 	delete(w.held, e)
 	if e.previous != nil {
-		e.previous.through, e.previous.next = e.through, e.next
+		e.previous.through = e.through
+		e.previous.next = e.next
 	} else {
 		w.acks = append(w.acks, e.through)
 		signal(w.ackable)
@@ -128,7 +131,8 @@ func (w *window[R]) acknowledge(e *entry[R]) {
 	case w.log != nil:
 		delete(w.newest, w.log(e.record))
 	}
-	e.previous, e.next = nil, nil
+	e.previous = nil
+	e.next = nil
 }
 
 func (w *window[R]) pendingAcks() []R {

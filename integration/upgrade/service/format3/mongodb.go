@@ -45,7 +45,8 @@ func (d mongoDatabase) Record(ctx context.Context, e service.Effect) error {
 		if err != nil {
 			return err
 		}
-		e.ID, e.First = counter.N, earlier == 0
+		e.ID = counter.N
+		e.First = earlier == 0
 		_, err = db.Collection(Effects).InsertOne(ctx, e)
 		return err
 	})(ctx, e)

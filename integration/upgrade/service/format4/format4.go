@@ -31,7 +31,9 @@ func New() *Features { return &Features{Features: format3.New()} }
 // Configure implements service.Features.
 func (f *Features) Configure(c service.Config, o *cap.Options) {
 	f.store = o.Storage
-	o.Timers, o.TenantHeader, o.KeepOnlyIDsFor = c.Timers, c.TenantHeader, c.KeepOnlyIDsFor
+	o.Timers = c.Timers
+	o.TenantHeader = c.TenantHeader
+	o.KeepOnlyIDsFor = c.KeepOnlyIDsFor
 	if c.Scheduled {
 		o.Schedules = []cap.Schedule{{Name: Schedule, Cron: "0 0 * * *", Topic: "plain.event", Payload: service.Event{Name: Schedule}}}
 	}
@@ -64,7 +66,8 @@ func (f *Features) onSchedule(ctx context.Context, c service.Command, reply *ser
 	}
 	var state *schedule.State
 	if _, err := table.Update(ctx, schedule.Key{Version: "v1", Name: Schedule}, func(s *schedule.State, _ time.Time) bool {
-		if state = s; c.Op != "set clock" {
+		state = s
+		if c.Op != "set clock" {
 			return false
 		}
 		s.Ahead = c.Events[0].Delay

@@ -141,7 +141,8 @@ func (k *killer) next() (s abandoned, ok bool) {
 		k.stop = nil
 		return s, false
 	}
-	s, k.queue = k.queue[0], k.queue[1:]
+	s = k.queue[0]
+	k.queue = k.queue[1:]
 	return s, true
 }
 

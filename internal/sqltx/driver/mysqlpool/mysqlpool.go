@@ -271,7 +271,8 @@ func (t *tx) Rollback() error {
 }
 
 func (t *tx) exec(ctx context.Context, statement string) error {
-	t.conn.guarded, t.conn.aborted = false, nil
+	t.conn.guarded = false
+	t.conn.aborted = nil
 	t.conn.state = txState{}
 	_, err := t.conn.ExecContext(ctx, statement, nil)
 	t.conn.inTx = false

@@ -93,7 +93,8 @@ func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 		keep: conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement && conn.StatementCacheCapacity > 0,
 	}
 	reload := stdlib.OptionBeforeConnect(func(ctx context.Context, conn *pgx.ConnConfig) error {
-		if c.parsed.Reload(conn); c.parsed.BeforeConnect == nil {
+		c.parsed.Reload(conn)
+		if c.parsed.BeforeConnect == nil {
 			return nil
 		}
 		return c.parsed.BeforeConnect(ctx, conn)

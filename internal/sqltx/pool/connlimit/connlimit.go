@@ -123,7 +123,8 @@ func (l *Limiter) grow(urgent bool) bool {
 	if !urgent && time.Since(l.grown) < growAfter {
 		return false
 	}
-	l.extra, l.grown = l.extra+1, time.Now()
+	l.extra = l.extra + 1
+	l.grown = time.Now()
 	return true
 }
 
@@ -138,9 +139,12 @@ func (l *Limiter) addWait(d time.Duration) {
 	if !l.Adaptive || now.Sub(l.near) < nearFor {
 		return
 	}
-	l.waited, l.summed = max(0, l.waited-now.Sub(l.summed)/toleratedShare)+d, now
+	l.waited = max(0, l.waited-now.Sub(l.summed)/toleratedShare) + d
+	l.summed = now
 	if l.waited >= growAfter {
-		l.extra, l.grown, l.waited = l.extra+1, now, 0
+		l.extra = l.extra + 1
+		l.grown = now
+		l.waited = 0
 		l.free <- struct{}{}
 	}
 }

@@ -87,7 +87,8 @@ func run() int {
 		installTools(ctx, testenv.Tools(), installDebianTool)
 	}
 	m := thisMachine(durable)
-	m.current, m.onlyMain = current, onlyMain
+	m.current = current
+	m.onlyMain = onlyMain
 	code, err := runWith(ctx, m, command)
 	if err != nil {
 		logf("%v", err)
@@ -110,7 +111,9 @@ func runWith(ctx context.Context, m machine, command []string) (code int, err er
 	}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // what the caller asked for
 	cmd.Env = append(os.Environ(), env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 30 * time.Second
 	var exit *exec.ExitError

@@ -39,7 +39,8 @@ func (r *readier) ready(ctx context.Context) ([]string, error) {
 		all = append(all, e...)
 		if errors.Is(errs[i], errUnavailable) && !r.machine.inCI() {
 			logf("%v", errs[i])
-			missing, errs[i] = append(missing, kinds[i].Name), nil
+			missing = append(missing, kinds[i].Name)
+			errs[i] = nil
 		}
 	}
 	return append(all, testenv.MissingVariable+"="+strings.Join(missing, ",")), errors.Join(errs...)

@@ -60,7 +60,8 @@ func (v *View) Advance(after int64) {
 func (o OperatorSQL) Listing(v View) Query {
 	dir, last := ` DESC`, `min(k)`
 	if v.Oldest {
-		dir, last = ` ASC`, `max(k)`
+		dir = ` ASC`
+		last = `max(k)`
 	}
 	var sb strings.Builder
 	sb.WriteString(`WITH s AS (SELECT k, hit FROM (` + o.scan(v, dir) + `) AS x WHERE k > ` + o.Add(v.Low, "bigint") +

@@ -110,16 +110,20 @@ func (k *KnownOwners) Learn(beats []Heartbeat, between []int64) (all bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	seen := slices.Concat(k.alive, between)
-	all, k.alive = len(between) == 0, nil
+	all = len(between) == 0
+	k.alive = nil
 	for _, n := range seen {
 		if slices.ContainsFunc(beats, func(b Heartbeat) bool { return b.Owner == n }) {
 			k.alive = append(k.alive, n)
 		} else {
-			k.gone, all = append(k.gone, n), false
+			k.gone = append(k.gone, n)
+			all = false
 		}
 	}
 	if len(k.alive)+len(k.gone) > maxKnown {
-		k.alive, k.gone, all = nil, nil, false
+		k.alive = nil
+		k.gone = nil
+		all = false
 	}
 	return all
 }

@@ -78,12 +78,14 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 	case ByFailed:
 		return `status = 3`, `seq`
 	case ByDue:
-		if order = `version, owner, due_at, seq`; b == storage.Inbox {
+		order = `version, owner, due_at, seq`
+		if b == storage.Inbox {
 			order = `version, owner, group_name, subscriber, due_at, seq`
 		}
 		return where + `due_at IS NOT NULL` + DueIndexFilter, order
 	case ByKey:
-		if order = `version, ordering_key, seq`; b == storage.Inbox {
+		order = `version, ordering_key, seq`
+		if b == storage.Inbox {
 			order = `version, group_name, subscriber, ordering_key, seq`
 		}
 		return where + KeyIndexFilter, order

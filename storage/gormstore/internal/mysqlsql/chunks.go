@@ -28,13 +28,15 @@ const (
 // goes into the row, where every release can read it.
 func (d *mysql) InsertLarge(ctx context.Context, tx dialect.Conn, row dialect.InboxRow, inserted dialect.IDSet) error {
 	rec, empty := row.Record, *row.Record
-	empty.Headers, empty.Body = nil, nil
+	empty.Headers = nil
+	empty.Body = nil
 	row.Record = &empty
 	if err := d.InsertInbox(ctx, tx, []dialect.InboxRow{row}, inserted); err != nil || !inserted[rec.ID] {
 		return err
 	}
 	var err error
-	if row.Record = rec; dialect.Size(rec) <= 2*d.MaxBytes() {
+	row.Record = rec
+	if dialect.Size(rec) <= 2*d.MaxBytes() {
 		err = d.fillRow(ctx, tx, rec)
 	} else {
 		err = d.fillChunks(ctx, tx, row)
@@ -125,7 +127,8 @@ func (d *mysql) LoadChunks(ctx context.Context, db dialect.Querier, rec *storage
 		return err
 	}
 	if len(content) == size {
-		rec.Headers, rec.Body = content[:headers:headers], content[headers:]
+		rec.Headers = content[:headers:headers]
+		rec.Body = content[headers:]
 	}
 	return nil
 }

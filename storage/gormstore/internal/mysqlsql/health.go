@@ -14,7 +14,8 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 	columns, names := []string{"free_owner"}, "'', ''"
 	at := []any{int64(-1)}
 	if b == storage.Inbox {
-		columns, names = []string{"free_owner", "group_name", "subscriber"}, "group_name, subscriber"
+		columns = []string{"free_owner", "group_name", "subscriber"}
+		names = "group_name, subscriber"
 		at = []any{int64(-1), []byte{}, []byte{}}
 	}
 	order := ""

@@ -145,7 +145,9 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 	var places []keyPosition
 	const firstSkips, longKey = 8, 32 // a long key has that many entries or more
 	for skips, nextSkips, stretch := 0, firstSkips, longKey; ; {
-		n, known, entries := 0, len(places), stretch
+		n := 0
+		known := len(places)
+		entries := stretch
 		if skips > 0 {
 			entries = 1
 		}
@@ -156,8 +158,10 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 			if err := rows.Scan(&p.key, &p.seq); err != nil {
 				return err
 			}
-			if n++; string(p.key) != string(last) && len(places) < q.Limit {
-				places, last = append(places, p), p.key
+			n++
+			if string(p.key) != string(last) && len(places) < q.Limit {
+				places = append(places, p)
+				last = p.key
 			}
 			return nil
 		})
@@ -168,9 +172,12 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 		case skips > 0:
 			skips--
 		case len(places)-known <= entries/longKey:
-			skips, nextSkips, stretch = nextSkips, 16*nextSkips, longKey
+			skips = nextSkips
+			nextSkips = 16 * nextSkips
+			stretch = longKey
 		default:
-			nextSkips, stretch = firstSkips, mysqlStep
+			nextSkips = firstSkips
+			stretch = mysqlStep
 		}
 	}
 }

@@ -23,7 +23,8 @@ func (d *mysql) Builder(b storage.Box) dialect.Builder { return &builder{d: d, b
 // Ranges lists versions and queues, so that scans can skip the NULL entries at the
 // start of each.
 func (d *mysql) Ranges(ctx context.Context, db dialect.Querier, b storage.Box, version string) (in dialect.Ranges, err error) {
-	if in = dialect.OneVersion(version); version == "" {
+	in = dialect.OneVersion(version)
+	if version == "" {
 		if in.Versions, err = d.allVersions(ctx, db, b); err != nil {
 			return in, err
 		}
@@ -141,12 +142,14 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 	case dialect.ByFailed:
 		return "held = 3", "seq"
 	case dialect.ByDue:
-		if order = "version, free_owner, due_at, seq"; w.b == storage.Inbox {
+		order = "version, free_owner, due_at, seq"
+		if w.b == storage.Inbox {
 			order = "version, free_owner, group_name, subscriber, due_at, seq"
 		}
 		return within() + " AND free_owner >= 0", order
 	case dialect.ByKey:
-		if order = "version, open_key, seq"; w.b == storage.Inbox {
+		order = "version, open_key, seq"
+		if w.b == storage.Inbox {
 			order = "version, group_name, subscriber, open_key, seq"
 		}
 		where, args := w.d.inQueues(w.b, in.Lanes)

@@ -168,7 +168,8 @@ func (d *mysql) FindOrphans(
 			where, args := d.queue(b, version, p.Owner, q.Lanes[p.Lane].Group, q.Lanes[p.Lane].Subscriber)
 			switch {
 			case dialect.EverySubscriber(b, q):
-				where, args = "version = ? AND free_owner = ? AND group_name = ?", args[:3]
+				where = "version = ? AND free_owner = ? AND group_name = ?"
+				args = args[:3]
 			default:
 				where, args = where+" AND due_at <= "+mysqlNow+" - ?", append(args, dialect.StaleMicros(q))
 			}

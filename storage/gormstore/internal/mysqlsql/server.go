@@ -70,7 +70,8 @@ func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
 	if err != nil {
 		return fmt.Errorf("ask the server for its settings: %w", err)
 	}
-	s.statementLog, s.noBinlog = binlog && format, !binlog
+	s.statementLog = binlog && format
+	s.noBinlog = !binlog
 	if err := s.check(); err != nil {
 		return err
 	}

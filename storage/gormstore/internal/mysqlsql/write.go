@@ -22,12 +22,16 @@ func (d *mysql) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) diale
 // insertOutbox gives the first record a seq, unless that is 0.
 func (d *mysql) insertOutbox(recs []*storage.Record, seq int64) dialect.Query {
 	var sb strings.Builder
-	withKey, columns, more := dialect.HasKeys(recs), "", ""
+	withKey := dialect.HasKeys(recs)
+	columns := ""
+	more := ""
 	if withKey {
-		columns, more = ", ordering_key", ",?"
+		columns = ", ordering_key"
+		more = ",?"
 	}
 	if seq != 0 {
-		columns, more = columns+", seq", more+",?"
+		columns = columns + ", seq"
+		more = more + ",?"
 	}
 	sb.WriteString("INSERT INTO " + d.Tables().Published + " (added_at, updated_at, status, id, version, name, owner, headers, body, size, due_at" + columns + ") VALUES ")
 	args := make([]any, 0, 10*len(recs))
@@ -35,7 +39,8 @@ func (d *mysql) insertOutbox(recs []*storage.Record, seq int64) dialect.Query {
 		status, due, wait := dialect.InitialState(r)
 		value, sep := "?", ","
 		if i == 0 {
-			value, sep = d.inTransaction("?"), ""
+			value = d.inTransaction("?")
+			sep = ""
 		}
 		moment := "added_at + ?"
 		if due != nil {
@@ -134,7 +139,8 @@ func (d *mysql) insertInboxSlow(ctx context.Context, tx dialect.Conn, rows []dia
 func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 	tenant, tenantValue := "", ""
 	if dialect.HasTenants(rows) {
-		tenant, tenantValue = ", tenant_digest", ",?"
+		tenant = ", tenant_digest"
+		tenantValue = ",?"
 	}
 	var sb strings.Builder
 	sb.WriteString("INSERT INTO " + d.Tables().Received + " (added_at, updated_at, id, version, group_name, subscriber, name, message_id," +

@@ -68,7 +68,8 @@ func (c *columnArgs[Row]) bytes(name string, of func(Row) []byte) string {
 	starts, lengths := make([]int64, len(values)), make([]int64, len(values))
 	next := int64(1)
 	for i, v := range values {
-		starts[i], lengths[i] = next, int64(len(v))
+		starts[i] = next
+		lengths[i] = int64(len(v))
 		next += lengths[i]
 	}
 	c.packed = append(c.packed, packedColumn{name, dialect.NotNull(bytes.Join(values, nil))})

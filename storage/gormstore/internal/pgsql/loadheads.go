@@ -60,7 +60,8 @@ func (a *pgArgs) headQueues(l dialect.HeadLoad) (table, where string) {
 	for i, q := range l.Queries {
 		list, limit := q.Keys, max(1, q.Depth)
 		if len(list) == 0 {
-			list, limit = []string{q.After}, q.Limit
+			list = []string{q.After}
+			limit = q.Limit
 		}
 		var encoded []byte
 		for _, key := range list {

@@ -25,7 +25,8 @@ func pgQueueOf(i int, owner int64, subscriber string, l storage.Lane) pgQueue {
 	p := pgQueue{I: i, Owner: owner, Group: l.Group, Sub: subscriber, Limit: min(l.Limit, math.MaxInt32)}
 	if l.After != (storage.Position{}) {
 		at := l.After.DueAt.UnixMicro()
-		p.At, p.Seq = &at, l.After.Seq
+		p.At = &at
+		p.Seq = l.After.Seq
 	}
 	return p
 }

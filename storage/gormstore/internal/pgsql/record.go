@@ -59,7 +59,8 @@ func (s *recordScanner) scan(rows *sql.Rows, unpack func([]byte) (*storage.Recor
 	rec, wait, err := unpack(s.fields)
 	if rec != nil {
 		content := append(append(make([]byte, 0, len(s.headers)+len(s.body)), s.headers...), s.body...)
-		rec.Headers, rec.Body = content[:len(s.headers):len(s.headers)], content[len(s.headers):]
+		rec.Headers = content[:len(s.headers):len(s.headers)]
+		rec.Body = content[len(s.headers):]
 	}
 	return rec, wait, err
 }
@@ -100,9 +101,11 @@ func splitRow(row []byte, fields [][]byte) (_ [][]byte, ok bool) {
 			return nil, false
 		}
 		if size >= 0 {
-			value, rest = rest[:size], rest[size:]
+			value = rest[:size]
+			rest = rest[size:]
 		}
-		fields, row = append(fields, value), rest
+		fields = append(fields, value)
+		row = rest
 	}
 	return fields, len(row) == 0 && int64(len(fields)) == count
 }

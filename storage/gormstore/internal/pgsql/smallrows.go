@@ -56,7 +56,11 @@ func (s *smallRowScanner) unpackSmall(packed []byte) (*storage.Record, time.Dura
 	case len(packed) < newRowBytes:
 		return nil, 0, errPackedRow
 	}
-	seq, id, due, age, topic := packed[1:9], packed[9:25], packed[25:33], packed[33:newRowBytes], packed[newRowBytes:]
+	seq := packed[1:9]
+	id := packed[9:25]
+	due := packed[25:33]
+	age := packed[33:newRowBytes]
+	topic := packed[newRowBytes:]
 	const day = int64(24 * time.Hour / time.Microsecond)
 	return &storage.Record{
 		ID: storage.ID(id), Version: s.version, Topic: reuse(&s.last.Topic, topic), Owner: s.owner, Status: storage.Scheduled,

@@ -67,7 +67,8 @@ func (x tenantIndex) Keys(ctx context.Context, ranges []*tenantpoll.KeyRange, li
 		a.add(limit, "bigint") + `) SELECT t, k FROM hop WHERE n > 0 AND k IS NOT NULL`
 	keys, err := x.d.replanned(text, a).TenantKeys(ctx, x.DB)
 	for _, r := range ranges {
-		r.Keys, r.More = keys[r.Tenant], len(keys[r.Tenant]) == limit
+		r.Keys = keys[r.Tenant]
+		r.More = len(keys[r.Tenant]) == limit
 	}
 	return err
 }

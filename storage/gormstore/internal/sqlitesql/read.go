@@ -77,7 +77,8 @@ func (d *sqlite) walk(sb *strings.Builder, args []any, b storage.Box, w walk) []
 	sb.WriteString(from + ` AND due_at = ? AND seq > ? UNION ALL ` + from + ` AND due_at > ? ORDER BY due_at, seq` + sqliteLimit)
 	at, seq := int64(math.MinInt64), int64(0)
 	if after := w.queue.After; after != (storage.Position{}) {
-		at, seq = after.DueAt.UnixMicro(), after.Seq
+		at = after.DueAt.UnixMicro()
+		seq = after.Seq
 	}
 	stale := max(w.stale, 0).Microseconds()
 	args = append(append(args, w.args...), stale, at, seq)

@@ -57,7 +57,8 @@ func (x tenantIndex) Keys(ctx context.Context, ranges []*tenantpoll.KeyRange, li
 		if err != nil {
 			return err
 		}
-		r.Keys, r.More = keys, len(keys) == limit
+		r.Keys = keys
+		r.More = len(keys) == limit
 	}
 	return nil
 }

@@ -14,7 +14,8 @@ import (
 func (d *sqlite) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) dialect.Query {
 	skip, withKey, key, tuple := false, dialect.HasKeys(recs), ``, `(?,?,?,?,?,?,?,?,?)`
 	if withKey {
-		key, tuple = `, ordering_key`, `(?,?,?,?,?,?,?,?,?,?)`
+		key = `, ordering_key`
+		tuple = `(?,?,?,?,?,?,?,?,?,?)`
 	}
 	args := make([]any, 0, 10*len(recs))
 	for _, r := range recs {
@@ -48,7 +49,8 @@ func (d *sqlite) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialec
 func (d *sqlite) insertReceived(rows []dialect.InboxRow) dialect.Query {
 	tenant, tenantValue := "", ""
 	if dialect.HasTenants(rows) {
-		tenant, tenantValue = ", tenant_digest", ",?"
+		tenant = ", tenant_digest"
+		tenantValue = ",?"
 	}
 	args := make([]any, 0, 14*len(rows))
 	for _, r := range rows {
