@@ -59,7 +59,8 @@ func (b *Bus) encodeWithCause(m *Message, key string, cause Info) ([]byte, error
 // setCause leaves no cause if the id of another framework's message is not valid in a header.
 func setCause(headers map[string]string, cause Info) {
 	if id := ids.Short(cause.Message.ID); checkHeader(transport.HeaderCauseID, id) == nil {
-		headers[transport.HeaderCauseID], headers[transport.HeaderCauseGroup] = id, cause.Group
+		headers[transport.HeaderCauseID] = id
+		headers[transport.HeaderCauseGroup] = cause.Group
 	} else {
 		deleteCause(headers)
 	}

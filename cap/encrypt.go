@@ -26,7 +26,8 @@ func (b *Bus) encrypt(ctx context.Context, topic string, m *Message, rec *storag
 	if err := b.checkSize(body); err != nil {
 		return fmt.Errorf("the encrypted %w", err)
 	}
-	m.Body, rec.Body = body, body
+	m.Body = body
+	rec.Body = body
 	return nil
 }
 

@@ -18,7 +18,8 @@ func (b *Bus) prepareExtensions(ctx context.Context, e *engines) error {
 	for _, rt := range e.consumer.Routes() {
 		for _, x := range rt.Extensions {
 			if replies, ok := x.(*fanout.Replies); ok {
-				e.replies, e.replyRoutes = replies, append(e.replyRoutes, rt)
+				e.replies = replies
+				e.replyRoutes = append(e.replyRoutes, rt)
 			}
 			if slices.Contains(e.extensions, x) {
 				continue

@@ -42,7 +42,8 @@ func provideAdapter[T any](caller string, constructor any, args []any) fx.Option
 	}
 	var scope []any
 	if i := slices.Index(args, any(fx.Private)); i >= 0 {
-		scope, args = []any{fx.Private}, slices.Concat(args[:i], args[i+1:])
+		scope = []any{fx.Private}
+		args = slices.Concat(args[:i], args[i+1:])
 	}
 	bound, err := bindArguments(fn.Type(), args)
 	if err != nil {
@@ -85,7 +86,8 @@ func closingProvider(fn reflect.Value, bound []reflect.Value) any {
 	var unbound []int
 	for i, v := range bound {
 		if !v.IsValid() {
-			params, unbound = append(params, fn.Type().In(i)), append(unbound, i)
+			params = append(params, fn.Type().In(i))
+			unbound = append(unbound, i)
 		}
 	}
 	return reflect.MakeFunc(reflect.FuncOf(params, slices.Collect(fn.Type().Outs()), false), func(injected []reflect.Value) []reflect.Value {

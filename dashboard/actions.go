@@ -66,7 +66,9 @@ func (r *request) action() operator.Action { return operator.Action(r.Form.Get("
 func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	op, group := r.service.op.As(cmp.Or(r.user.Name, "unnamed user")+" (dashboard)"), r.Form.Get("group")
 	var result operator.Result
-	next, name, id := r.link("subscriptions"), r.Form.Get("name"), r.Form.Get("id")
+	next := r.link("subscriptions")
+	name := r.Form.Get("name")
+	id := r.Form.Get("id")
 	switch a := r.action(); {
 	case a == operator.ActionPause:
 		result, err = op.Pause(ctx, group, operator.PauseOptions{Reason: r.Form.Get("reason")})

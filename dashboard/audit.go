@@ -22,7 +22,8 @@ func (d *Dashboard) audit(ctx context.Context, r *request) error {
 	}
 	var p auditPage
 	if len(entries) > pageSize {
-		entries, p.Next = entries[:pageSize], entries[pageSize-1].ID
+		entries = entries[:pageSize]
+		p.Next = entries[pageSize-1].ID
 	}
 	for _, e := range entries {
 		p.Entries = append(p.Entries, changePage{AuditEntry: e})

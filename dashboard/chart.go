@@ -37,8 +37,8 @@ func newChart(samples []operator.Sample, live, failures bool) chart {
 		if b.A+b.B > 0 {
 			c.Bars = append(c.Bars, b)
 			c.Max = max(c.Max, b.A, b.B)
-			c.TotalA = c.TotalA + b.A
-			c.TotalB = c.TotalB + b.B
+			c.TotalA += b.A
+			c.TotalB += b.B
 		}
 	}
 	c.Max = max(c.Max, 1)
@@ -53,10 +53,10 @@ func addSamples(sum, more []operator.Sample) []operator.Sample {
 	for _, s := range more {
 		if i, found := slices.BinarySearchFunc(sum, s.Start, func(have operator.Sample, start time.Time) int { return have.Start.Compare(start) }); found {
 			t := &sum[i]
-			t.Sent = t.Sent + s.Sent
-			t.Handled = t.Handled + s.Handled
-			t.Retried = t.Retried + s.Retried
-			t.Failed = t.Failed + s.Failed
+			t.Sent += s.Sent
+			t.Handled += s.Handled
+			t.Retried += s.Retried
+			t.Failed += s.Failed
 			t.Expired += s.Expired
 		}
 	}

@@ -198,7 +198,7 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 		allowed = http.MethodPost
 		ok = r.Method == http.MethodPost
 	case "edit":
-		allowed = allowed + ", POST"
+		allowed += ", POST"
 		ok = ok || r.Method == http.MethodPost
 	}
 	serve := d.pages[r.page]

@@ -47,8 +47,12 @@ type summary struct {
 func (s *summary) add(o summary) {
 	s.include(o.counting)
 	t := &s.Total
-	t.Scheduled, t.Delayed, t.Retrying = t.Scheduled.Plus(o.Total.Scheduled), t.Delayed.Plus(o.Total.Delayed), t.Retrying.Plus(o.Total.Retrying)
-	t.Failed, t.Held, t.Age = t.Failed.Plus(o.Total.Failed), t.Held.Plus(o.Total.Held), max(t.Age, o.Total.Age)
+	t.Scheduled = t.Scheduled.Plus(o.Total.Scheduled)
+	t.Delayed = t.Delayed.Plus(o.Total.Delayed)
+	t.Retrying = t.Retrying.Plus(o.Total.Retrying)
+	t.Failed = t.Failed.Plus(o.Total.Failed)
+	t.Held = t.Held.Plus(o.Total.Held)
+	t.Age = max(t.Age, o.Total.Age)
 	s.Unhealthy = s.Unhealthy || o.Unhealthy
 	s.Attention = s.Attention || o.Attention
 	s.HasNotes = s.HasNotes || o.HasNotes
@@ -147,7 +151,8 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	}
 	p.Notes = slices.DeleteFunc(p.Notes, func(note string) bool { return slices.Contains(p.Settings, note) })
 	p.HasNotes = len(p.Notes) > 0
-	p.Instances, p.Blockages = stats.Instances, operator.Blockages(stats.Instances)
+	p.Instances = stats.Instances
+	p.Blockages = operator.Blockages(stats.Instances)
 	p.Pauses = stats.SubscriptionPauses
 	p.Attention = len(p.Instances) == 0 || len(p.Pauses) > 0 || p.StuckSagas || len(p.Blockages) > 0
 	p.addProblems()

@@ -101,7 +101,8 @@ func (d *Dashboard) saga(ctx context.Context, r *request) error {
 		}
 		for _, c := range step.Calls {
 			row := timelineRow{Call: c, Step: step.Name, State: c.State(), Took: cmp.Or(c.EndedAt, now).Sub(c.StartedAt)}
-			row.Left, row.Width = percent(c.StartedAt.Sub(s.StartedAt)), percent(row.Took)+1
+			row.Left = percent(c.StartedAt.Sub(s.StartedAt))
+			row.Width = percent(row.Took) + 1
 			p.Timeline = append(p.Timeline, row)
 		}
 	}

@@ -92,7 +92,8 @@ func (d *Dashboard) selectService(r *request) error {
 			role = d.cfg.ServiceRole(r.user, s.Name)
 		}
 		if role == Viewer || role == Operator {
-			r.roles[s.Name], r.services = role, append(r.services, s)
+			r.roles[s.Name] = role
+			r.services = append(r.services, s)
 		}
 	}
 	switch name := r.Form.Get("service"); {

@@ -105,14 +105,18 @@ func byPublisher(topics []operator.Topic) []operator.Topic {
 func connect(column *[]*mapBox, l operator.Link, row int) *mapBox {
 	i := slices.IndexFunc(*column, func(b *mapBox) bool { return b.Service == l.Service && b.Name == l.Group })
 	if i < 0 {
-		i, *column = len(*column), append(*column, &mapBox{Name: l.Group, Service: l.Service, Idle: l.Group != ""})
+		i = len(*column)
+		*column = append(*column, &mapBox{Name: l.Group, Service: l.Service, Idle: l.Group != ""})
 	}
 	b := (*column)[i]
 	if l.Parked > b.parked { // each topic of a group repeats them
-		b.Failed.Count = b.Failed.Count + l.Parked - b.parked
+		b.Failed.Count += l.Parked - b.parked
 		b.parked = l.Parked
 	}
-	b.Failed, b.Retrying, b.Idle, b.topicRows = b.Failed.Plus(l.Failed), b.Retrying.Plus(l.Retrying), b.Idle && !l.Running, append(b.topicRows, row)
+	b.Failed = b.Failed.Plus(l.Failed)
+	b.Retrying = b.Retrying.Plus(l.Retrying)
+	b.Idle = b.Idle && !l.Running
+	b.topicRows = append(b.topicRows, row)
 	l.Failed = b.Failed
 	l.Retrying = b.Retrying
 	b.Link = linkOf(l, "")

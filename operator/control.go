@@ -93,7 +93,8 @@ func (c *change) blockersLast(ctx context.Context, box Box, ids []storage.ID) ([
 		}
 		for _, row := range l.Rows {
 			if c.unblocks(row) {
-				blocks[row.ID], last = true, append(last, row.ID)
+				blocks[row.ID] = true
+				last = append(last, row.ID)
 			}
 		}
 	}

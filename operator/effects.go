@@ -160,7 +160,8 @@ func (w window) read(ctx context.Context, o *Operator, oldest bool, pages int) (
 		}
 		for _, row := range l.Rows {
 			if m := o.messageOf(w.box, row); m.Headers[transport.HeaderCauseID] == w.cause {
-				m.Body, effects = nil, append(effects, m)
+				m.Body = nil
+				effects = append(effects, m)
 			}
 		}
 		if p.After = l.Next; p.After == 0 {

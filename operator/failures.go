@@ -76,9 +76,10 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 			g := groups[k]
 			if g == nil {
 				g = &FailureGroup{Topic: k.topic, Group: k.group, Subscriber: k.subscriber, Cause: k.cause, Newest: m}
-				groups[k], out.Groups = g, append(out.Groups, g)
+				groups[k] = g
+				out.Groups = append(out.Groups, g)
 			}
-			g.Count = g.Count + 1
+			g.Count++
 			g.Oldest = m.AddedAt
 			if m.FailedAt.After(g.LastFailed) {
 				g.LastFailed = m.FailedAt

@@ -74,7 +74,8 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 		}
 		cause := t.read(ctx, []string{step.cause})[0]
 		cause.attach(step)
-		step, level = cause, append(level, cause)
+		step = cause
+		level = append(level, cause)
 	}
 	t.flow.Root = step
 	for len(level) > 0 {

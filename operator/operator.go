@@ -273,7 +273,8 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 		if err != nil {
 			m.HeadersError = "the stored headers cannot be read: " + err.Error()
 		}
-		m.Headers, m.Edited = h, wire.OriginalDigest(h, r.Body) != ""
+		m.Headers = h
+		m.Edited = wire.OriginalDigest(h, r.Body) != ""
 	}
 	return m
 }

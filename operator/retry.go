@@ -60,7 +60,8 @@ func (c *change) requeue(ctx context.Context, f Filter) (done []storage.ID, err 
 			return done, err
 		}
 	}
-	f.States, f.IDs = []State{Succeeded}, without(f.IDs, done)
+	f.States = []State{Succeeded}
+	f.IDs = without(f.IDs, done)
 	if len(f.IDs) == 0 || !slices.Contains(states, Succeeded) {
 		return done, nil
 	}

@@ -117,7 +117,8 @@ func (o *Operator) sentRuns(ctx context.Context, recent []schedule.Run) (runs []
 	f := Filter{Box: Published}
 	for _, r := range slices.Backward(recent) {
 		id, _ := storage.ParseID(r.ID) // a damaged one finds nothing
-		f.IDs, runs = append(f.IDs, id), append(runs, ScheduleRun{Time: r.At, MessageID: r.ID, Outcome: RunNotInView})
+		f.IDs = append(f.IDs, id)
+		runs = append(runs, ScheduleRun{Time: r.At, MessageID: r.ID, Outcome: RunNotInView})
 	}
 	if len(runs) == 0 {
 		return nil, nil

@@ -104,7 +104,8 @@ func (o *Operator) readSchedules(ctx context.Context) (list []Schedule, recent [
 		} else if s.Instances > 0 {
 			s.NextRun = row.NextRun()
 		}
-		list, recent = append(list, s), append(recent, row.Runs())
+		list = append(list, s)
+		recent = append(recent, row.Runs())
 	}
 	return list, recent, nil
 }
@@ -175,7 +176,8 @@ func (o *Operator) findSchedule(ctx context.Context, id ScheduleID) (Schedule, e
 	for _, s := range list {
 		known = append(known, s.Name)
 		if s.Name == id.Name && (id.Version == "" || id.Version == s.Version) {
-			found, versions = s, append(versions, s.Version)
+			found = s
+			versions = append(versions, s.Version)
 		}
 	}
 	switch len(versions) {

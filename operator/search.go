@@ -40,7 +40,8 @@ func (o *Operator) list(ctx context.Context, f Filter, p storage.Page) (storage.
 	l, err := o.store.List(ctx, f, p)
 	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return !hasCause(r.LastError, f.Cause) })
 	if len(l.Rows) > limit {
-		l.Rows, l.Next = l.Rows[:limit], l.Rows[limit-1].Position.Seq
+		l.Rows = l.Rows[:limit]
+		l.Next = l.Rows[limit-1].Position.Seq
 	}
 	return l, err
 }

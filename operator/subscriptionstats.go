@@ -124,8 +124,10 @@ func (o *Operator) countSubscriptions(stats Stats) map[SubscriptionID]*Subscript
 	}
 	for _, in := range stats.Instances {
 		for _, sub := range in.Subscriptions {
-			if s := get(sub.ID()); sub.BrokerRetry { // the broker counts only by group
-				s.Backlog.More, s.Failed.More = true, true
+			s := get(sub.ID())
+			if sub.BrokerRetry { // the broker counts only by group
+				s.Backlog.More = true
+				s.Failed.More = true
 			}
 		}
 	}

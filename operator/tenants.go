@@ -37,7 +37,9 @@ func (o *Operator) Tenants(ctx context.Context, f Filter) (_ Tenants, err error)
 	if f.TenantHeader, err = o.tenantHeader(ctx, f); err != nil {
 		return Tenants{}, fmt.Errorf("operator: tenants: %w", err)
 	}
-	out, byName, backlog := Tenants{Header: f.TenantHeader}, map[string]*TenantBacklog{}, len(f.States) == 0
+	out := Tenants{Header: f.TenantHeader}
+	byName := map[string]*TenantBacklog{}
+	backlog := len(f.States) == 0
 	scans := [][]State{f.States}
 	if backlog { // each of these has an index
 		scans = [][]State{{Scheduled, Retrying}, {Failed}}
@@ -48,13 +50,14 @@ func (o *Operator) Tenants(ctx context.Context, f Filter) (_ Tenants, err error)
 			b := byName[name]
 			if b == nil {
 				b = &TenantBacklog{Tenant: name}
-				byName[name], out.Backlogs = b, append(out.Backlogs, b)
+				byName[name] = b
+				out.Backlogs = append(out.Backlogs, b)
 			}
 			if m.State == Failed {
 				b.Failed++
 			}
 			if !backlog || m.State != Failed {
-				b.Count = b.Count + 1
+				b.Count++
 				b.Oldest = m.AddedAt
 			} else if b.Count == 0 {
 				b.Oldest = m.AddedAt

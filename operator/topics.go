@@ -83,7 +83,8 @@ func (t *Topic) add(l Link) {
 		return
 	}
 	sum := &(*links)[i]
-	sum.Failed, sum.Retrying = sum.Failed.Plus(l.Failed), sum.Retrying.Plus(l.Retrying)
+	sum.Failed = sum.Failed.Plus(l.Failed)
+	sum.Retrying = sum.Retrying.Plus(l.Retrying)
 	sum.Parked = max(sum.Parked, l.Parked)
 	sum.Running = sum.Running || l.Running
 }
@@ -104,7 +105,8 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 	add := func(topic string, l Link) {
 		l.Service = o.service
 		if link := (topicLink{l, topic, l.Running}); !seen[link] {
-			seen[link], links = true, append(links, link)
+			seen[link] = true
+			links = append(links, link)
 		}
 	}
 	for _, in := range instances {

@@ -99,7 +99,8 @@ func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Dura
 	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)
 	d := &Dispatcher{cfg: cfg, renewer: renewer, freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), topics: map[string]int{}}
 	d.unroutableLog = &ratelog.Logger{Log: cfg.Log.Log, Every: time.Minute}
-	d.congestion, d.pipelines = newCongestion(), cfg.KeyRun > 1 && cfg.Transport.Traits().PipelinesKeys
+	d.congestion = newCongestion()
+	d.pipelines = cfg.KeyRun > 1 && cfg.Transport.Traits().PipelinesKeys
 	d.queue = engine.NewQueue(d.congestion.sends)
 	d.queue.MaxBytes = d.congestion.batchBytes
 	dc := engine.Config{

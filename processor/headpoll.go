@@ -65,8 +65,8 @@ func (o *Order) together(polls []*queuePoll) (queries []storage.HeadQuery, loadB
 			break
 		}
 		queries = append(queries, p.query)
-		keys = keys + len(p.query.Keys)
-		inVain = inVain + max(0, len(p.query.Keys)-p.lane.Limit)
+		keys += len(p.query.Keys)
+		inVain += max(0, len(p.query.Keys)-p.lane.Limit)
 	}
 	if inVain > keys/8 { // keys beyond the capacity would be loaded again later
 		return queries, 0
@@ -137,7 +137,9 @@ func (o *Order) poll(ctx context.Context, lease *engine.Lease, polls []*queuePol
 func (o *Order) choose(number int64, p *queuePoll, rows []storage.Head, sel *selection) {
 	inRequestOrder(rows, p.query.Keys)
 	found, own, orphans := o.sort(number, p.lane, firstOfEachKey(rows), o.depths(p.lane, p.query, rows))
-	p.found, sel.own, sel.orphans = found, append(sel.own, own...), append(sel.orphans, orphans...)
+	p.found = found
+	sel.own = append(sel.own, own...)
+	sel.orphans = append(sel.orphans, orphans...)
 	before := successors(rows, withSuccessors(slices.Concat(own, orphans), rows, p.asked, p.lane), readable(number, p.asked), o.cfg.MaxBytes-o.ahead.bytes-sel.aheadBytes)
 	maps.Copy(sel.before, before)
 	for _, h := range rows {
@@ -164,7 +166,8 @@ func (o *Order) beginRuns(poll *engine.Poll, p *queuePoll, recs []*storage.Recor
 	s := o.state(p.queue())
 	for _, rec := range recs {
 		if _, waits := before[rec.ID]; !waits && rec.Key != "" && !rec.Final && poll.Take(rec.ID) {
-			s.busy[rec.Key], heads = beginRun(rec, p.asked[rec.Key], p.lane), append(heads, rec)
+			s.busy[rec.Key] = beginRun(rec, p.asked[rec.Key], p.lane)
+			heads = append(heads, rec)
 		}
 	}
 	return heads
@@ -199,7 +202,8 @@ func read(ctx context.Context, lease *engine.Lease, own, orphans []storage.ID, l
 		}
 	}
 	known := func(id storage.ID) bool { return !missing[id] }
-	own, orphans = slices.DeleteFunc(own, known), slices.DeleteFunc(orphans, known)
+	own = slices.DeleteFunc(own, known)
+	orphans = slices.DeleteFunc(orphans, known)
 	if len(own) > 0 {
 		more, _, err := lease.Due(ctx, storage.Query{IDs: own})
 		if err != nil {
@@ -245,7 +249,8 @@ func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head, depths map[
 		case !mine && h.Living:
 			f.what = foreign
 		case h.DueIn > 0 && !held:
-			f.what, f.at = notYet, now.Add(h.DueIn)
+			f.what = notYet
+			f.at = now.Add(h.DueIn)
 		case capacity <= 0 || bytes > o.cfg.MaxBytes:
 			f.what = noCapacity
 		default:

@@ -146,7 +146,10 @@ func (n *NeedRetry) Run(ctx context.Context) {
 // round polls the queues that have capacity and returns how long to wait.
 func (n *NeedRetry) round(ctx context.Context, lease *engine.Lease) time.Duration {
 	if n.lease != lease {
-		n.lease, n.queues, n.schedule.start, n.quiet = lease, map[queueKey]*queueState{}, time.Time{}, false
+		n.lease = lease
+		n.queues = map[queueKey]*queueState{}
+		n.schedule.start = time.Time{}
+		n.quiet = false
 	}
 	if rest := n.schedule.resting(); rest > 0 {
 		return rest

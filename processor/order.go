@@ -186,7 +186,8 @@ func (o *Order) Final(r *engine.Row) {
 	if run, ended := o.free(r, true); ended {
 		a := requestNow()
 		if more {
-			a.missing, a.ends = true, later(a.ends, ends)
+			a.missing = true
+			a.ends = later(a.ends, ends)
 		}
 		a.next = true
 		a.alone = max(0, run.alone-1)

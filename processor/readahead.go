@@ -108,7 +108,8 @@ func (a *readAhead) keep(poll *engine.Poll, recs []*storage.Record, before map[s
 	for _, rec := range recs {
 		if prev, ok := before[rec.ID]; ok && !rec.Final && !rec.Held() {
 			a.remove(prev)
-			a.next[prev], p.after = aheadRow{rec, poll}, append(p.after, prev)
+			a.next[prev] = aheadRow{rec, poll}
+			p.after = append(p.after, prev)
 			a.bytes += int(engine.Size(rec))
 		}
 	}
@@ -188,7 +189,8 @@ func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request)
 				rec.Takeovers = 0 // as in beginRun
 			}
 		}
-		s.busy[a.key], admitted = run, append(admitted, recs...)
+		s.busy[a.key] = run
+		admitted = append(admitted, recs...)
 		l.Limit -= len(recs)
 	}
 	o.mu.Unlock()

@@ -110,7 +110,8 @@ func (h requestHeap) Less(i, j int) bool { return h[i].at.Before(h[j].at) }
 
 func (h requestHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
+	h[i].index = i
+	h[j].index = j
 }
 
 func (h *requestHeap) Push(x any) {
@@ -136,7 +137,8 @@ func (h *latestFirst) Less(i, j int) bool { return h.requestHeap.Less(j, i) }
 func (h *latestFirst) Swap(i, j int) {
 	list := h.requestHeap
 	list[i], list[j] = list[j], list[i]
-	list[i].lateIndex, list[j].lateIndex = i, j
+	list[i].lateIndex = i
+	list[j].lateIndex = j
 }
 
 func (h *latestFirst) Push(x any) {

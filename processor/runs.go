@@ -81,7 +81,8 @@ func (o *Order) extend(
 				break
 			}
 			rec.Takeovers = 0 // see keyRun.alone
-			all, run.ids = append(all, rec), append(run.ids, id)
+			all = append(all, rec)
+			run.ids = append(run.ids, id)
 		}
 		s.busy[head.Key] = run
 	}
@@ -112,7 +113,9 @@ func (o *Order) followers(number int64, l *KeyLane, rows []storage.Head, heads [
 			if r.Key != head.Key || r.Owner != number && r.Living || r.DueIn > 0 || capacity <= 0 || r.Bytes > bytes {
 				break
 			}
-			capacity, bytes, behind[head.ID] = capacity-1, bytes-r.Bytes, append(behind[head.ID], r.ID)
+			capacity--
+			bytes -= r.Bytes
+			behind[head.ID] = append(behind[head.ID], r.ID)
 			if r.Owner == number {
 				own = append(own, r.ID)
 			} else {

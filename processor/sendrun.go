@@ -17,7 +17,8 @@ type part struct {
 
 // messages returns what to send for a batch. It fails the rows that cannot be read.
 func (d *Dispatcher) messages(batch []*engine.Row) (parts []part, msgs []*transport.Message, bytes int64) {
-	parts, msgs = make([]part, 0, len(batch)), make([]*transport.Message, 0, len(batch))
+	parts = make([]part, 0, len(batch))
+	msgs = make([]*transport.Message, 0, len(batch))
 	room, roomBytes := d.cfg.BatchSize-len(batch), d.congestion.batchBytes(batch[0].Topic)
 	for _, r := range batch {
 		roomBytes -= engine.Size(r.Record)
@@ -30,7 +31,8 @@ func (d *Dispatcher) messages(batch []*engine.Row) (parts []part, msgs []*transp
 			continue
 		}
 		first := len(msgs)
-		msgs, bytes = append(msgs, m), bytes+engine.Size(r.Record)
+		msgs = append(msgs, m)
+		bytes += engine.Size(r.Record)
 		for _, behind := range d.sendableBehind(r, m) {
 			size := engine.Size(behind.Record)
 			if behind.Topic != r.Topic || room <= 0 || size > roomBytes {
@@ -40,9 +42,9 @@ func (d *Dispatcher) messages(batch []*engine.Row) (parts []part, msgs []*transp
 				break
 			}
 			msgs = append(msgs, m)
-			bytes = bytes + size
-			room = room - 1
-			roomBytes = roomBytes - size
+			bytes += size
+			room--
+			roomBytes -= size
 		}
 		parts = append(parts, part{r, len(msgs) - first})
 	}
@@ -72,7 +74,8 @@ func advance(head *engine.Row, n int, sent, complete []*engine.Row) (_, _ []*eng
 		return append(sent, head), append(append(complete, confirmed...), head), nil
 	}
 	rows := head.Run()
-	sent, confirmed = append(sent, rows[:n]...), append(confirmed, rows[:n]...)
+	sent = append(sent, rows[:n]...)
+	confirmed = append(confirmed, rows[:n]...)
 	if n == len(rows) {
 		return sent, append(complete, confirmed...), nil
 	}

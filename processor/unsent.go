@@ -89,7 +89,7 @@ func (u *unsent) report() error {
 	now, n := time.Now(), 0
 	for _, f := range u.retries.all() {
 		if now.Before(f.until) {
-			n = n + 1
+			n++
 			retrying = f.err
 		}
 	}

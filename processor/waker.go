@@ -84,7 +84,10 @@ func (w *Waker) scheduleFetch(l lookup, first, maxWait, long time.Duration) {
 		return
 	}
 	now := time.Now()
-	l.next, l.ends, l.wait, l.maxWait = now, now.Add(long), first, maxWait
+	l.next = now
+	l.ends = now.Add(long)
+	l.wait = first
+	l.maxWait = maxWait
 	w.fetches = append(w.fetches, &l)
 	signal(w.wake)
 }

@@ -159,7 +159,10 @@ func (t *transition[D]) command(i int, call *sagastate.Call) command {
 }
 
 func (t *transition[D]) send(i int, call *sagastate.Call) {
-	call.Stuck, call.Repair, call.Error, call.Deadline = false, "", "", t.now.Add(t.timeout(i, call))
+	call.Stuck = false
+	call.Repair = ""
+	call.Error = ""
+	call.Deadline = t.now.Add(t.timeout(i, call))
 	if call.Unsent {
 		call.ValidUntil = t.validUntil(i, call.Op)
 	}

@@ -88,7 +88,8 @@ func (s *shaper) structShape(t reflect.Type, path string, parents []reflect.Type
 			name = f.Name
 		}
 		shape, err := s.shapeOf(f.Type, path+"/"+name+","+options, parents)
-		fields, errs = append(fields, name+","+options+":"+shape), append(errs, err)
+		fields = append(fields, name+","+options+":"+shape)
+		errs = append(errs, err)
 	}
 	slices.Sort(fields)
 	return "{" + strings.Join(fields, " ") + "}", errors.Join(errs...)

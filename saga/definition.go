@@ -98,7 +98,8 @@ func Call[D, P, R any](topic string, payload func(D) P, keep func(*D, R)) Comman
 		return Command[D]{topic: topic} // Validate reports it
 	}
 	c := Send(topic, payload)
-	c.apply, c.received = applying(keep), reflect.TypeFor[R]()
+	c.apply = applying(keep)
+	c.received = reflect.TypeFor[R]()
 	return c
 }
 

@@ -177,7 +177,10 @@ func (t *transition[D]) applyRepairs() (repaired bool) {
 func (t *transition[D]) resolve(i int, call *sagastate.Call) {
 	if spec := t.def.Steps[i].command(call.Op); !call.Ran && !spec.awaits {
 		c := t.command(i, call)
-		c.Op, c.Resolves, c.ValidUntil, c.Deadline = opResolve, call.Op, t.now.Add(t.def.retention()), time.Time{}
+		c.Op = opResolve
+		c.Resolves = call.Op
+		c.ValidUntil = t.now.Add(t.def.retention())
+		c.Deadline = time.Time{}
 		t.out = append(t.out, cap.Outgoing{Topic: spec.topic, Msg: c})
 	}
 	t.end(call, sagastate.Resolved, call.Error)
@@ -248,7 +251,10 @@ func (t *transition[D]) end(call *sagastate.Call, outcome sagastate.Outcome, rea
 // stick leaves the call in flight, so that a late success still continues the saga.
 func (t *transition[D]) stick(call *sagastate.Call, problem string) {
 	t.newlyStuck = t.newlyStuck || !call.Stuck
-	call.Ran, call.Stuck, call.Error, call.Deadline = call.HasRun(), true, storage.CleanError(problem), time.Time{}
+	call.Ran = call.HasRun()
+	call.Stuck = true
+	call.Error = storage.CleanError(problem)
+	call.Deadline = time.Time{}
 }
 
 func (t *transition[D]) stickAfterSuccess(call *sagastate.Call, problem string) {

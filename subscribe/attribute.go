@@ -143,7 +143,8 @@ func fieldsOf(t reflect.Type, in ...reflect.Type) (fields []reflect.StructField)
 			continue
 		}
 		for _, deep := range fieldsOf(inner, append(in[:len(in):len(in)], inner)...) {
-			deep.Name, deep.Index = f.Name+"."+deep.Name, append([]int{i}, deep.Index...)
+			deep.Name = f.Name + "." + deep.Name
+			deep.Index = append([]int{i}, deep.Index...)
 			fields = append(fields, deep)
 		}
 	}
@@ -172,7 +173,8 @@ func (s *tagged) class(f reflect.StructField) {
 	case strings.HasSuffix(prefix, "."):
 		s.fail(f.Name, fmt.Errorf("tag %q: the prefix ends with a dot; the separator is added automatically", tag))
 	}
-	s.prefix, s.opts = prefix, append(s.opts[:len(s.opts):len(s.opts)], opts...)
+	s.prefix = prefix
+	s.opts = append(s.opts[:len(s.opts):len(s.opts)], opts...)
 }
 
 // field makes the subscription of a handler.

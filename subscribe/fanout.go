@@ -114,7 +114,9 @@ func (c *routeBuilder) addFanout(subs []Subscription, routes []consumer.Route) e
 			rt.Extensions = []extension.Extension{b}
 		}
 		// Only the database can fail an announcement, so the application's retry settings do not apply.
-		rt.KeepWhole, rt.Policy.Count, rt.Policy.Backoff = fanout.Retention, math.MaxInt32, ExponentialBackoff(100*time.Millisecond, 5*time.Second)
+		rt.KeepWhole = fanout.Retention
+		rt.Policy.Count = math.MaxInt32
+		rt.Policy.Backoff = ExponentialBackoff(100*time.Millisecond, 5*time.Second)
 	}
 	return nil
 }

@@ -144,7 +144,8 @@ func (c *routeBuilder) handlerOf(s Subscription, detached *atomic.Bool) (Handler
 		codec = s.codec
 	}
 	d := payload.NewDecoder(s.message, codec)
-	d.RefuseNull, d.Warn = c.ValidateMessages, func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
+	d.RefuseNull = c.ValidateMessages
+	d.Warn = func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
 	if len(s.extensions) == 0 { // the type of a saga's subscription is not the application's
 		d.Renamed = func(r payload.Rename) { c.adviseOnRename(s, r) }
 	}

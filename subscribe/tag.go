@@ -39,7 +39,8 @@ func parseTag(tag string, not ...string) (topic string, opts []Option, err error
 			errs = append(errs, fmt.Errorf("%s is only valid in the tag of a handler field", key))
 		default:
 			opt, err := tagOption(key, value, has)
-			opts, errs = append(opts, opt), append(errs, err)
+			opts = append(opts, opt)
+			errs = append(errs, err)
 		}
 		seen[key] = i > 0
 	}

@@ -63,7 +63,8 @@ func (jsonCodec) Decode(body []byte, v any) error {
 		if wasZero {
 			target.SetZero() // discard the first attempt
 		}
-		body, err = repaired, decodeJSON(repaired, v)
+		body = repaired
+		err = decodeJSON(repaired, v)
 	}
 	if failed, ok := errors.AsType[*jsonError](err); ok {
 		failed.problem = jsonbody.Explain(body, reflect.TypeOf(v))

@@ -121,7 +121,8 @@ func (c *seriesCache) get(key seriesKey) *series {
 	key = c.limited(key)
 	key.topic = strings.Clone(key.topic) // it may be part of a message's headers
 	if c.series[key] == nil {            // a concurrent call may have built it, and counted in it
-		c.topics[key.topic], c.series[key] = true, c.build(key)
+		c.topics[key.topic] = true
+		c.series[key] = c.build(key)
 	}
 	return c.series[key]
 }

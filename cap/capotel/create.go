@@ -44,7 +44,8 @@ func (h *hooks) create(ctx context.Context, msgs []*transport.Message) func(erro
 func withSeries(writes []topicWrite, s *series) ([]topicWrite, *topicWrite) {
 	i := slices.IndexFunc(writes, func(w topicWrite) bool { return w.series == s })
 	if i < 0 {
-		i, writes = len(writes), append(writes, topicWrite{series: s})
+		i = len(writes)
+		writes = append(writes, topicWrite{series: s})
 	}
 	return writes, &writes[i]
 }

@@ -50,12 +50,14 @@ func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Regist
 	var all []metric.Observable
 	number := func(name, description string) metric.Int64ObservableGauge {
 		g, err := meter.Int64ObservableGauge(name, metric.WithDescription(description))
-		all, errs = append(all, g), append(errs, err)
+		all = append(all, g)
+		errs = append(errs, err)
 		return g
 	}
 	seconds := func(name, description string) metric.Float64ObservableGauge {
 		g, err := meter.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(description))
-		all, errs = append(all, g), append(errs, err)
+		all = append(all, g)
+		errs = append(errs, err)
 		return g
 	}
 	g := &gauges{

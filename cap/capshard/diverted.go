@@ -51,7 +51,8 @@ func divert(o *offer) diverted {
 	delete(m.Headers, wire.HeaderArrivedOn)
 	delete(m.Headers, wire.HeaderReplayFor)
 	m.Headers[transport.HeaderSentTime] = cmp.Or(m.Headers[transport.HeaderSentTime], time.Now().UTC().Format(time.RFC3339))
-	m.Headers[headerShard], m.Headers[headerOriginal] = o.shard, ""
+	m.Headers[headerShard] = o.shard
+	m.Headers[headerOriginal] = ""
 	original := url.Values{"id": {o.message.ID}, "topic": {o.message.Topic}}
 	for name := range m.Headers {
 		if _, had := o.message.Headers[name]; !had {
@@ -116,7 +117,8 @@ func restore(rec *storage.Record) (*transport.Message, error) {
 	if err != nil || !original.Has("id") {
 		return nil, fmt.Errorf("the header %s is missing or damaged; only home buses may use these tables", headerOriginal)
 	}
-	m.ID, m.Topic = original.Get("id"), original.Get("topic")
+	m.ID = original.Get("id")
+	m.Topic = original.Get("topic")
 	for _, name := range original["added"] {
 		delete(m.Headers, name)
 	}

@@ -26,7 +26,8 @@ type ModuleParams struct {
 // on it; they publish with cap.Publish.
 func Module(p ModuleParams) (*Set, error) {
 	opts := &p.Config.Options
-	opts.Subscriptions, opts.Schedules = slices.Concat(opts.Subscriptions, p.Subscriptions), slices.Concat(opts.Schedules, p.Schedules)
+	opts.Subscriptions = slices.Concat(opts.Subscriptions, p.Subscriptions)
+	opts.Schedules = slices.Concat(opts.Schedules, p.Schedules)
 	set, err := New(p.Config)
 	if err != nil {
 		return nil, err

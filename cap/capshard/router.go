@@ -132,7 +132,8 @@ func (r *router) address(ctx context.Context, batch []transport.Delivery) (offer
 func (r *router) shardOf(ctx context.Context, m *transport.Message) (shard string, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			shard, err = "", fmt.Errorf("panic: %v", p)
+			shard = ""
+			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
 	ctx = tenant.Header(r.cfg.Options.TenantHeader).Context(ctx, m.Headers)

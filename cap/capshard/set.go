@@ -65,7 +65,9 @@ func New(cfg Config) (*Set, error) {
 		broker = v.ForVersion(defaults.Version)
 	}
 	home, shard := cfg.Options, cfg.Options
-	home.Subscriptions, shard.Subscriptions, shard.Schedules = nil, nil, nil
+	home.Subscriptions = nil
+	shard.Subscriptions = nil
+	shard.Schedules = nil
 	for _, sub := range cfg.Options.Subscriptions {
 		if subscribe.TraitsOf(sub).Fanout {
 			home.Subscriptions = append(home.Subscriptions, sub)
@@ -79,7 +81,8 @@ func New(cfg Config) (*Set, error) {
 	}
 	receiving := &homeTransport{wrapper: wrapper{broker, s.routers}}
 	home.Transport = receiving
-	home.MaxInboxBacklog, home.MaxOrderedBacklog = math.MaxInt32, defaults.MaxOrderedBacklog // one shard's backlog must not stop the others
+	home.MaxInboxBacklog = math.MaxInt32 // one shard's backlog must not stop the others
+	home.MaxOrderedBacklog = defaults.MaxOrderedBacklog
 	errs := []error{s.add(HomeName, home)}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Shards)) {
 		t := &shardTransport{wrapper: receiving.wrapper, name: name, home: receiving}
@@ -95,7 +98,8 @@ func New(cfg Config) (*Set, error) {
 }
 
 func (s *Set) add(name string, opts cap.Options) (err error) {
-	opts.Registry, opts.Logger = &subscribe.Registry{}, opts.WithDefaults().Logger.With(slog.String("shard", name))
+	opts.Registry = &subscribe.Registry{}
+	opts.Logger = opts.WithDefaults().Logger.With(slog.String("shard", name))
 	m := &member{name: name}
 	m.bus, err = cap.New(opts)
 	s.members = append(s.members, m)

@@ -50,7 +50,8 @@ func (e *cacheEntry) update(f fetched, ttl time.Duration) {
 		e.refresh = f.expires
 		return
 	}
-	e.last, e.refresh = f, f.expires.Add(-ttl/refreshShare)
+	e.last = f
+	e.refresh = f.expires.Add(-ttl / refreshShare)
 }
 
 // cache makes one call of the source at a time for each key.
@@ -199,7 +200,8 @@ func (c *cache) outage() (err error) {
 	var latest time.Time
 	for name, e := range c.entries {
 		if e.last.isOutage() && e.last.expires.After(latest) {
-			latest, err = e.last.expires, name.wrap(e.last.err)
+			latest = e.last.expires
+			err = name.wrap(e.last.err)
 		}
 	}
 	return err

@@ -134,11 +134,15 @@ func (r row) step() step {
 	s := step{State: "waiting", Added: time.UnixMicro(r.AddedAt).UTC(), Attempts: r.Retries, Error: r.LastError}
 	switch {
 	case r.ExpiresAt != nil && r.Status == storage.Succeeded:
-		s.State, s.Done, s.Attempts = "done", time.UnixMicro(r.UpdatedAt).UTC(), r.Retries+1
+		s.State = "done"
+		s.Done = time.UnixMicro(r.UpdatedAt).UTC()
+		s.Attempts = r.Retries + 1
 	case r.ExpiresAt != nil:
-		s.State, s.Done = "failed", time.UnixMicro(r.UpdatedAt).UTC()
+		s.State = "failed"
+		s.Done = time.UnixMicro(r.UpdatedAt).UTC()
 	case r.Retries > 0 && r.DueAt != nil:
-		s.State, s.Next = "retrying", time.UnixMicro(*r.DueAt).UTC()
+		s.State = "retrying"
+		s.Next = time.UnixMicro(*r.DueAt).UTC()
 	}
 	return s
 }

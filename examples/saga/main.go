@@ -74,7 +74,9 @@ func services(out *log.Logger) map[string][]subscribe.Subscription {
 }
 
 func run(ctx context.Context, w io.Writer) (err error) {
-	out, broker, buses := log.New(w, "", 0), memqueue.New(memqueue.Config{}), map[string]*cap.Bus{}
+	out := log.New(w, "", 0)
+	broker := memqueue.New(memqueue.Config{})
+	buses := map[string]*cap.Bus{}
 	defer func() {
 		for _, bus := range buses {
 			err = errors.Join(err, bus.Stop(ctx))

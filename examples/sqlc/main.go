@@ -67,7 +67,8 @@ func (s shop) invoice(ctx context.Context, tx pgx.Tx, p Purchase) error {
 	var lines []db.AddInvoiceLinesParams
 	var items []string
 	for _, l := range p.Lines {
-		lines, items = append(lines, db.AddInvoiceLinesParams{Invoice: number, Item: l.Item, Cents: l.Cents}), append(items, l.Item)
+		lines = append(lines, db.AddInvoiceLinesParams{Invoice: number, Item: l.Item, Cents: l.Cents})
+		items = append(items, l.Item)
 	}
 	if err := q.CountSale(ctx, items).Close(); err != nil { // SendBatch
 		return err
@@ -90,7 +91,9 @@ func run(ctx context.Context, dsn string, out io.Writer) (err error) {
 	store := pgxstore.New(pool, pgxstore.Config{})
 	defer func() { err = errors.Join(err, store.Close()) }()
 
-	s, purchase, invoiced := shop{pool, db.New(pool)}, cap.NewID(), make(chan struct{}, 1)
+	s := shop{pool, db.New(pool)}
+	purchase := cap.NewID()
+	invoiced := make(chan struct{}, 1)
 	bus, err := cap.New(cap.Options{
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), DefaultGroupName: "shop",
 		Subscriptions: []subscribe.Subscription{

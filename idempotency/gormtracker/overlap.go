@@ -56,7 +56,8 @@ func beginCall(ctx context.Context, c gorm.ConnPool, key tableKey) *txCall {
 		if call.batch != nil && other.batch != nil && call.batch != other.batch {
 			call.duplicate = call.duplicate || other.key == key
 		} else if !slices.Contains(enclosing, other) {
-			call.overlapped, other.overlapped = true, true
+			call.overlapped = true
+			other.overlapped = true
 		}
 	}
 	txCalls.byTx[c] = append(txCalls.byTx[c], call)

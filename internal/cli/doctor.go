@@ -289,7 +289,9 @@ func (d doctor) checkStats(stats operator.Stats) []finding {
 			remedy = "No instance reports this group. Start one, or restore the group's name if it was renamed."
 		}
 		if g.Pause != nil {
-			g.Overdue, g.Age = 0, 0 // waiting is intended
+			// Waiting is intended.
+			g.Overdue = 0
+			g.Age = 0
 			findings = append(findings, warning(fmt.Sprintf("group %s is paused %s; %s", g.Name, describePause(g.Pause), pausedBacklog),
 				"When it is safe, run: gocap resume "+name))
 		}

@@ -89,7 +89,8 @@ func perBox(f operator.Filter) []operator.Filter {
 		return []operator.Filter{f}
 	}
 	published, received := f, f
-	published.Box, received.Box = operator.Published, operator.Received
+	published.Box = operator.Published
+	received.Box = operator.Received
 	if f.Group != "" || f.Subscriber != "" {
 		return []operator.Filter{received}
 	}

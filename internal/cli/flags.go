@@ -78,7 +78,8 @@ func (f *statesFlag) String() string { return joinStates(*f.states, ",") }
 
 func (f *statesFlag) Set(text string) error {
 	if !f.given {
-		*f.states, f.given = nil, true
+		*f.states = nil
+		f.given = true
 	}
 	for name := range strings.SplitSeq(text, ",") {
 		var state operator.State

@@ -65,7 +65,8 @@ func (c *change) selectRows(ctx context.Context, db database, ids []string) (s s
 				}
 				s.matched[id] = true
 				if !seen[m.ID] {
-					seen[m.ID], s.rowIDs[boxOf(m)] = true, append(s.rowIDs[boxOf(m)], rowID)
+					seen[m.ID] = true
+					s.rowIDs[boxOf(m)] = append(s.rowIDs[boxOf(m)], rowID)
 				}
 			}
 		}

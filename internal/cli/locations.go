@@ -125,7 +125,8 @@ func (a *app) locations() (all []location, err error) {
 func (a *app) perService(all []location, flag string, entries []string, variable string) (map[string]string, error) {
 	named := all[0].service != ""
 	if len(entries) == 0 {
-		flag, entries = variable, []string{a.env.Getenv(variable)}
+		flag = variable
+		entries = []string{a.env.Getenv(variable)}
 		if named {
 			entries = strings.Fields(entries[0])
 		}

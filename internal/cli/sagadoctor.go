@@ -66,7 +66,8 @@ func (d doctor) coordinatedSagas(ctx context.Context) (names []string, err error
 func checkDefinitions(name string, definitions []operator.SagaDefinition) (findings []finding) {
 	running := map[string][]string{} // identities by version
 	for _, d := range definitions {
-		if version := sagastate.Version(d.Identity); d.Running {
+		if d.Running {
+			version := sagastate.Version(d.Identity)
 			running[version] = append(running[version], d.Identity)
 		}
 	}

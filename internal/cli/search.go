@@ -39,7 +39,8 @@ Only ids have an index. For the rest, it scans from the newest message, and says
 			return err
 		}
 		s.failed = append(s.failed, found.Failed...)
-		found.Failed, found.Messages = s.failed, nonNil(found.Messages)
+		found.Failed = s.failed
+		found.Messages = nonNil(found.Messages)
 		if found.Encrypted > 0 { // also with JSON, from which a script may read only the messages
 			defer a.notef("Encrypted bodies that were not searched: %d. They may contain the text; search by id, key or header instead.", found.Encrypted)
 		}

@@ -116,7 +116,8 @@ func (l location) openSQLite(cfg *gorm.Config) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), pool.Close())
 	}
-	db.ConnPool, db.Statement.ConnPool = pool, pool
+	db.ConnPool = pool
+	db.Statement.ConnPool = pool
 	return gormstore.New(db, gormstore.Config{TablePrefix: l.prefix, Closer: pool}), nil
 }
 

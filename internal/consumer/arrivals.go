@@ -66,10 +66,13 @@ func (a *arrivals) take(n, maxBytes int, newest bool) (rows []storage.TenantRow)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for len(rows) < n && len(a.rows) > 0 && maxBytes >= 0 {
-		if last := len(a.rows) - 1; newest {
-			rows, a.rows = append(rows, a.rows[last]), a.rows[:last]
+		if newest {
+			last := len(a.rows) - 1
+			rows = append(rows, a.rows[last])
+			a.rows = a.rows[:last]
 		} else {
-			rows, a.rows = append(rows, a.rows[0]), a.rows[1:]
+			rows = append(rows, a.rows[0])
+			a.rows = a.rows[1:]
 		}
 		maxBytes -= rows[len(rows)-1].Bytes
 	}
@@ -94,7 +97,9 @@ func (c *Consumer) maxArrivals() int { return min(c.sharing.MaxBacklog, 200_000)
 // pollArrivals fetches remembered rows. An open breaker probes with the newest, because the
 // older ones may all be bad.
 func (p *turnPoller) pollArrivals(ctx context.Context, lease *engine.Lease) (more bool, err error) {
-	rt, c, open := p.rt, p.rt.group.c, p.rt.breaker.IsOpen()
+	rt := p.rt
+	c := p.rt.group.c
+	open := p.rt.breaker.IsOpen()
 	if !open && !rt.arrivals.repairing() {
 		rt.arrivals.clear()
 	}

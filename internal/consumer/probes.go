@@ -98,7 +98,8 @@ func (p *turnPoller) pollSamples(ctx context.Context, _ *engine.Lease) (more boo
 		if lease == nil || p.rt.freeTurns() == 0 {
 			continue
 		}
-		if failed := p.pollSample(ctx, lease, p.samplers[at]); !lease.Over() {
+		failed := p.pollSample(ctx, lease, p.samplers[at])
+		if !lease.Over() {
 			err = errors.Join(err, failed)
 		}
 		p.nextSampler = at + 1
@@ -125,7 +126,8 @@ func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease, s *sam
 	waiting := storage.Filter{Box: storage.Inbox, Version: lease.Version(), Group: rt.Group, Subscriber: rt.Name, States: []storage.State{storage.StateScheduled}}
 	from := s.after
 	page, err := c.store.operator.List(ctx, waiting, storage.Page{After: from, Limit: storage.MaxPage, Unfinished: true})
-	s.after, s.retry = page.Next, time.Now().Add(rt.Breaker.Interval)
+	s.after = page.Next
+	s.retry = time.Now().Add(rt.Breaker.Interval)
 	if err != nil {
 		return err
 	}

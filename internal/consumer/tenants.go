@@ -83,7 +83,9 @@ type tenantCursor struct {
 
 // pollTenants fetches rows of the tenants whose turn it is and that have few in memory.
 func (p *turnPoller) pollTenants(ctx context.Context, lease *engine.Lease) (more bool, err error) {
-	rt, c, at := p.rt, p.rt.group.c, &p.tenants
+	rt := p.rt
+	c := p.rt.group.c
+	at := &p.tenants
 	if c.cfg.TenantHeader == "" || !lease.CanPollTenants() || time.Now().Before(at.retry) {
 		return false, nil
 	}
@@ -103,7 +105,8 @@ func (p *turnPoller) pollTenants(ctx context.Context, lease *engine.Lease) (more
 		Depth: depth, Tenants: min(tenantPageSize, 2+tenantPageRows/depth, 8+2*turn.Capacity),
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
-		at.checked, at.retry = false, time.Now().Add(unsupportedFor)
+		at.checked = false
+		at.retry = time.Now().Add(unsupportedFor)
 		if c.noTenants.Swap(new(err)) == nil {
 			c.cfg.Log.Warn(ctx, "tenants do not take turns", "", slog.Any("err", err))
 		}

@@ -162,7 +162,8 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 	}
 	for i := range sources {
 		again, failed := sources[(p.rounds+i)%len(sources)](ctx, lease)
-		more, err = more || again, errors.Join(err, failed)
+		more = more || again
+		err = errors.Join(err, failed)
 	}
 	return more, err
 }

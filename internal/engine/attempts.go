@@ -38,7 +38,8 @@ func (r *Row) logAttempt(o storage.Outcome) {
 	if r.attempt != nil {
 		a = *r.attempt
 	}
-	a.Number, a.Instance = r.Retries+1, log.Instance()
+	a.Number = r.Retries + 1
+	a.Instance = log.Instance()
 	if o.Kind != storage.Succeed {
 		a.Error = cmp.Or(o.Error, "an error without a text")
 	}

@@ -103,7 +103,8 @@ func (e *Executor) Unclaim(ctx context.Context, rs ...*Row) {
 	var outcomes []storage.Outcome
 	for _, r := range rs {
 		if e.gate.unclaim(r) {
-			claimed, outcomes = append(claimed, r), append(outcomes, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})
+			claimed = append(claimed, r)
+			outcomes = append(outcomes, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})
 		}
 	}
 	if len(claimed) == 0 {

@@ -18,9 +18,12 @@ func (x completion) stored() storage.Outcome {
 	switch {
 	case !x.row.holds:
 	case o.Kind == storage.Fail:
-		o.Kind, o.After, o.Callback = storage.Retry, storage.HoldFor(o.Callback), false
+		o.Kind = storage.Retry
+		o.After = storage.HoldFor(o.Callback)
+		o.Callback = false
 	case o.Kind == storage.CallbackDone:
-		o.Kind, o.After = storage.Postpone, storage.HoldFor(false)
+		o.Kind = storage.Postpone
+		o.After = storage.HoldFor(false)
 	}
 	return o
 }

@@ -61,7 +61,9 @@ func (l *line[K]) add(r *Row) {
 
 func (l *line[K]) count(t *tenantLine, r *Row, sign int) {
 	rows, bytes := r.weight()
-	l.rows, t.rows, l.bytes = l.rows+sign*rows, t.rows+sign*rows, l.bytes+int64(sign)*bytes
+	l.rows += sign * rows
+	t.rows += sign * rows
+	l.bytes += int64(sign) * bytes
 }
 
 // tidy is called after rows or runs of a tenant have left.
@@ -107,8 +109,8 @@ func (l *line[K]) take(rs []*Row, t *tenantLine, from *[]*Row, size int, maxByte
 	rows, n := *from, 0
 	for ; n < len(rows) && size > 0; n++ {
 		count, bytes := rows[n].weight()
-		size = size - count
-		maxBytes = maxBytes - bytes
+		size -= count
+		maxBytes -= bytes
 		if n > 0 && (size < 0 || maxBytes < 0 || rows[n].Lease != rows[0].Lease) {
 			break
 		}

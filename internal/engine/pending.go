@@ -57,7 +57,8 @@ func (lease *Lease) Glance(ctx context.Context, queues []storage.Lane, locked bo
 	}
 	s.mu.Lock()
 	fresh := g.Keys && !s.seen.Keys
-	s.seen, s.until = g, begun.Add(holds)
+	s.seen = g
+	s.until = begun.Add(holds)
 	s.mu.Unlock()
 	if fresh && s.pendingQuery.keysSeen != nil {
 		s.pendingQuery.keysSeen()

@@ -54,7 +54,8 @@ func (p Policy) OrderedBackoff(attempt int) time.Duration {
 func (p Policy) backoff(attempt int, reason string) (wait time.Duration, why string) {
 	defer func() {
 		if v := recover(); v != nil {
-			wait, why = p.Interval, fmt.Sprintf("%s (RetryBackoff panicked: %v)", reason, v)
+			wait = p.Interval
+			why = fmt.Sprintf("%s (RetryBackoff panicked: %v)", reason, v)
 		}
 	}()
 	if wait = p.Backoff(attempt); wait < 0 {

@@ -148,7 +148,8 @@ func (s *Stage) stalled(now time.Time, applicationLimit time.Duration) (st Stall
 	s.mu.Unlock()
 	limit, text := s.lease, "the call has not returned"
 	if err != nil {
-		limit, text = s.lease/3, storage.CleanError(err.Error())
+		limit = s.lease / 3
+		text = storage.CleanError(err.Error())
 	}
 	if s.application {
 		limit = max(applicationLimit, s.timeout)

@@ -181,7 +181,9 @@ func (s *recorder) write(ctx context.Context, batch []completion) {
 	begun, works := time.Now(), false
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: recordRetry}
 	for len(batch) > 0 {
-		part, long, over := batch, time.Since(begun) >= recordTimeout, batch[0].under.Over()
+		part := batch
+		long := time.Since(begun) >= recordTimeout
+		over := batch[0].under.Over()
 		if long && !works { // try one row, to distinguish an outage from a blocked row
 			i := rand.IntN(len(batch)) //nolint:gosec // any one
 			batch[0], batch[i] = batch[i], batch[0]
@@ -239,7 +241,8 @@ func (s *recorder) logFailure(ctx context.Context, batch []completion, err error
 	const msg = "outcomes not stored, trying again"
 	ids, repeat := make([]string, len(batch)), true
 	for i := range batch {
-		ids[i], repeat = batch[i].row.messageID(), repeat && batch[i].logged
+		ids[i] = batch[i].row.messageID()
+		repeat = repeat && batch[i].logged
 		batch[i].logged = true
 	}
 	attrs := []slog.Attr{slog.Int("rows", len(batch)), slog.Any("msg_ids", ids), slog.Any("err", err)}

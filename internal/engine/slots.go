@@ -85,7 +85,8 @@ func (g *gate) markClaimed(rs []*Row) (marked []*Row) {
 	defer g.mu.Unlock()
 	for _, r := range rs {
 		if r.recovered() && !r.slot.claimed {
-			r.slot.claimed, marked = true, append(marked, r)
+			r.slot.claimed = true
+			marked = append(marked, r)
 		}
 	}
 	return marked

@@ -25,7 +25,8 @@ func (r *Renewer) releaseIfStalled(ctx context.Context) bool {
 	if trips == r.trips {
 		return false
 	}
-	r.trips, r.back = trips, now.Add(r.inst.Lease)
+	r.trips = trips
+	r.back = now.Add(r.inst.Lease)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.current != nil {

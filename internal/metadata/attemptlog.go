@@ -72,7 +72,8 @@ func (l *AttemptLog) Instance() string { return l.instance }
 
 // Add queues an attempt. It does not block.
 func (l *AttemptLog) Add(box storage.Box, id storage.ID, a Attempt) {
-	a.Time, a.Error = a.Time.UTC(), strings.Clone(storage.CleanError(a.Error))
+	a.Time = a.Time.UTC()
+	a.Error = strings.Clone(storage.CleanError(a.Error))
 	l.add(rowAttempts{box, id, []Attempt{a}})
 }
 

@@ -48,7 +48,8 @@ func (s *State) archive(v view) *page {
 		return nil
 	}
 	p := &page{Gaps: s.Gaps, Earlier: s.Archive}
-	s.Gaps, s.Archive.Page = nil, rand.Text()
+	s.Gaps = nil
+	s.Archive.Page = rand.Text()
 	for _, gap := range p.Gaps {
 		s.Archive.Last = latest(s.Archive.Last, lastUntil(v.calendarOf(gap.Timing), gap.From, gap.Before.Add(-time.Nanosecond)))
 	}

@@ -132,7 +132,8 @@ func (s *State) Resume(now time.Time) bool {
 	if s.Pause == nil {
 		return false
 	}
-	s.Pause, s.Since = nil, latest(s.Since, now)
+	s.Pause = nil
+	s.Since = latest(s.Since, now)
 	s.Gaps = nil
 	s.Archive = Archive{}
 	s.FirstStart = time.Time{}

@@ -56,7 +56,8 @@ func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Re
 	rows := make([]dialect.InboxRow, len(recs))
 	for i, r := range recs {
 		rows[i] = m.inboxRow(r)
-		rows[i].DueFrom, rows[i].DueAfter = due.from, due.after[r]
+		rows[i].DueFrom = due.from
+		rows[i].DueAfter = due.after[r]
 	}
 	err := m.s.recoverable(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
 	switch {
@@ -121,7 +122,9 @@ func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
 		row.RowOwner = 0
 	}
 	if r.Fault != "" {
-		row.RowStatus, row.Keep, row.RowError = storage.Failed, dialect.MicrosUp(r.FaultExpires), storage.CleanError(r.Fault)
+		row.RowStatus = storage.Failed
+		row.Keep = dialect.MicrosUp(r.FaultExpires)
+		row.RowError = storage.CleanError(r.Fault)
 		row.RowOwner = m.owner
 		if !r.FaultCallback {
 			row.RowOwner = 0

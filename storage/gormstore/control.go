@@ -31,7 +31,8 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 		for _, r := range rows {
 			c := control.Of(a, r)
 			c.Error = ""
-			ids, alike[c] = append(ids, r.ID), append(alike[c], r)
+			ids = append(ids, r.ID)
+			alike[c] = append(alike[c], r)
 		}
 		if a == storage.Erase {
 			if err := s.eraseOptional(ctx, tx, f.Box, ids); err != nil {

@@ -21,7 +21,8 @@ type engineKeeper struct {
 
 func newEngineKeeper(pool keptconn.Pool[*sql.Conn], native bool) *engineKeeper {
 	k := &engineKeeper{native: native}
-	if acquire := pool.Acquire; native {
+	if native {
+		acquire := pool.Acquire
 		pool.Acquire = func(ctx context.Context) (*sql.Conn, error) { return acquire(k.caller.Load().Apply(ctx)) }
 	}
 	k.Keeper = keptconn.New(pool)

@@ -189,7 +189,8 @@ func (s *Store) usePool() error {
 	if !begins(pool) {
 		return fmt.Errorf("gormstore: %T, the pool of the *gorm.DB, cannot begin a transaction", pool)
 	}
-	s.pool, s.reader = pool, pool
+	s.pool = pool
+	s.reader = pool
 	if db, err := s.db.DB(); err == nil && db != nil {
 		s.sqlDB = db
 		s.reader = db
@@ -209,7 +210,8 @@ func (s *Store) usePool() error {
 	}
 	k, ok := pool.(StatementKeeper)
 	kept := ok && k.KeepsStatements()
-	s.hot, s.reads = newStatements(pool, s.d, kept), newStatements(s.reader, s.d, kept)
+	s.hot = newStatements(pool, s.d, kept)
+	s.reads = newStatements(s.reader, s.d, kept)
 	s.native = nativetx.Of(s.db)
 	if s.native != nil {
 		s.sharedPool = s.native.SharedPool()

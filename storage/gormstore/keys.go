@@ -40,7 +40,7 @@ func (m *member) LoadHeads(ctx context.Context, queries []storage.HeadQuery, max
 		}
 		q.Keys = unique(q.Keys)
 		load.Queries = append(load.Queries, q)
-		rows = rows + len(q.Keys)*max(1, q.Depth)
+		rows += len(q.Keys) * max(1, q.Depth)
 	}
 	d, ok := m.s.d.(dialect.HeadLoader)
 	if !ok || len(load.Queries) == 0 {

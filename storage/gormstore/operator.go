@@ -305,7 +305,8 @@ func scanListed(rows *sql.Rows, scanned *int, last *int64) (*storage.Row, error)
 		UpdatedAt: time.UnixMicro(updated.Int64).UTC(), Erased: erased.Bool,
 	}
 	if due.Valid {
-		rec.Position.DueAt, row.DueIn = time.UnixMicro(due.Int64).UTC(), dialect.Micros(wait.Int64)
+		rec.Position.DueAt = time.UnixMicro(due.Int64).UTC()
+		row.DueIn = dialect.Micros(wait.Int64)
 	}
 	if expires.Valid {
 		row.ExpiresAt = time.UnixMicro(expires.Int64).UTC()
@@ -338,7 +339,8 @@ func (s *Store) fill(ctx context.Context, b storage.Box, l *storage.Listing) err
 		if err := rows.Scan(&seq, &headers, &body); err != nil {
 			return err
 		}
-		keys[seq].Headers, keys[seq].Body = dialect.NotNull(headers), dialect.NotNull(body)
+		keys[seq].Headers = dialect.NotNull(headers)
+		keys[seq].Body = dialect.NotNull(body)
 		return nil
 	})
 	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return r.Body == nil })

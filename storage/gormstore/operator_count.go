@@ -159,7 +159,7 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 			g.line.State = storage.StateFailed
 		}
 		groups = append(groups, g)
-		examined = examined + g.line.Rows
+		examined += g.line.Rows
 		return err
 	})
 	return groups, examined > limit, err

@@ -36,7 +36,8 @@ func (s *Store) inspectTenants(ctx context.Context, db dialect.Querier) (has dia
 	if has.Index = has.Column && slices.Contains(inbox.indexes, strings.ToLower(s.d.TenantDDL().IndexName)); has.Index {
 		life = 5 * time.Second
 	}
-	if now := (&tenantSchema{has, time.Now().Add(life)}); has.Index {
+	now := &tenantSchema{has, time.Now().Add(life)}
+	if has.Index {
 		s.tenants.Store(now)
 	} else {
 		s.tenants.CompareAndSwap(before, now) // a migration may have finished meanwhile

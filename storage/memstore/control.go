@@ -30,7 +30,8 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 		}
 		if was := s.operated(r, now); was.Refuses(a) == nil {
 			t.change(r, func() { r.control(a, control.Of(a, was), now, keep) })
-			done, before = append(done, id), append(before, was)
+			done = append(done, id)
+			before = append(before, was)
 		}
 	}
 	for _, was := range control.FirstInFlight(before) {
@@ -58,5 +59,8 @@ func (r *row) control(a storage.Action, c control.Change, now, keep time.Duratio
 func (*Store) CanCompact() {}
 
 func (r *row) erase() {
-	r.Key, r.Tenant, r.Headers, r.Body = "", "", []byte(storage.ErasedContent), []byte(storage.ErasedContent)
+	r.Key = ""
+	r.Tenant = ""
+	r.Headers = []byte(storage.ErasedContent)
+	r.Body = []byte(storage.ErasedContent)
 }

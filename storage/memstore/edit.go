@@ -26,7 +26,8 @@ func (s *Store) Edit(ctx context.Context, id storage.ID, from, to storage.Conten
 	allowed := listed.State() == storage.StateFailed && listed.Refuses(storage.Requeue) == nil
 	if allowed {
 		t.change(r, func() {
-			r.Headers, r.Body = bytes.Clone(to.Headers), append([]byte{}, to.Body...)
+			r.Headers = bytes.Clone(to.Headers)
+			r.Body = append([]byte{}, to.Body...)
 			r.requeue(now)
 		})
 	}

@@ -87,7 +87,8 @@ func (m *member) Leave(ctx context.Context) error {
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
 	if !m.ended {
-		m.ended, m.endedAt = true, m.s.now()
+		m.ended = true
+		m.endedAt = m.s.now()
 	}
 	m.unlock()
 	return nil

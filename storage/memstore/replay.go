@@ -19,7 +19,9 @@ func (s *Store) Replay(ctx context.Context, f storage.Filter, rewrite storage.He
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, t, headers := s.now(), s.boxes(f.Box), map[storage.ID][]byte{}
+	now := s.now()
+	t := s.boxes(f.Box)
+	headers := map[storage.ID][]byte{}
 	for _, id := range unique(f.IDs) {
 		r := t.rows[id]
 		if r == nil || !s.matches(&f, r) || s.operated(r, now).Refuses(storage.Requeue) != nil {

@@ -46,7 +46,8 @@ func (s *Store) withSaga(ctx context.Context, tx any, key storage.SagaKey, f fun
 		l := s.sagaLocks[key]
 		if l == nil {
 			l = &sagaLock{holder: t, row: s.sagas[key], released: make(chan struct{})}
-			s.sagaLocks[key], t.sagaKeys = l, append(t.sagaKeys, key)
+			s.sagaLocks[key] = l
+			t.sagaKeys = append(t.sagaKeys, key)
 		}
 		if l.holder == t {
 			f(l)

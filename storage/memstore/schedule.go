@@ -64,9 +64,12 @@ func (s *Store) LockTimer(ctx context.Context, tx any, name string) error {
 func (s *Store) SetTimer(ctx context.Context, tx any, name string, rec *storage.Record) (deleted bool, err error) {
 	err = s.changeSchedule(ctx, tx, scheduleKey{timer: true, name: name}, func(t *Tx, row *scheduleRow) {
 		deleted = row.message != storage.ID{} && t.cancelDelayed(row.message)
-		row.Name, row.message, row.Expires = name, storage.ID{}, s.instant(s.now())
+		row.Name = name
+		row.message = storage.ID{}
+		row.Expires = s.instant(s.now())
 		if rec != nil {
-			row.message, row.Expires = rec.ID, row.Expires.Add(rec.Delay)
+			row.message = rec.ID
+			row.Expires = row.Expires.Add(rec.Delay)
 			if !rec.DueAt.IsZero() {
 				row.Expires = rec.DueAt
 			}
@@ -148,8 +151,8 @@ func (s *Store) Advance(ctx context.Context, d time.Duration) error {
 		for _, r := range t.rows {
 			if !r.Final && r.due > now && !s.read(r, now).Held() {
 				t.change(r, func() {
-					r.added = r.added - d
-					r.due = r.due - d
+					r.added -= d
+					r.due -= d
 				})
 			}
 		}

@@ -124,7 +124,8 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 	case storage.Postpone:
 		r.due = plus(now, o.After)
 	case storage.Retry:
-		r.Status, r.due = storage.Failed, plus(now, o.After)
+		r.Status = storage.Failed
+		r.due = plus(now, o.After)
 		r.answered(o)
 	case storage.Fail:
 		r.finish(storage.Failed, now, o.After, o.Callback)

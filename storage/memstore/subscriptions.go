@@ -32,7 +32,8 @@ func (s *Store) WaitingBySubscription(ctx context.Context, version string) ([]st
 	now := s.now()
 	var rows []control.FirstRow
 	for key, o := range s.inbox.unfinished() {
-		if r := o.first().row; key.version == version {
+		if key.version == version {
+			r := o.first().row
 			rows = append(rows, control.FirstRow{
 				Group: r.Group, Subscriber: r.Subscriber, DueIn: r.due - now, Age: now - r.added, Retrying: s.read(r, now).State() == storage.StateRetrying,
 			})

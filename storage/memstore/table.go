@@ -82,7 +82,9 @@ func (r *row) key() inboxKey {
 
 // finish makes a row terminal. With a pending callback it stays owned and due.
 func (r *row) finish(st storage.Status, now, keep time.Duration, callback bool) {
-	r.Status, r.Final, r.expires = st, true, plus(now, keep)
+	r.Status = st
+	r.Final = true
+	r.expires = plus(now, keep)
 	r.open = callback
 	r.due = now
 	if !callback {

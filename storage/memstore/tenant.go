@@ -81,7 +81,8 @@ func (m *member) PollTenants(ctx context.Context, q storage.TenantQuery) (page s
 	first, _ := slices.BinarySearch(ix.names, q.After+"\x00")
 	names := ix.names[first:]
 	if len(names) > q.Tenants {
-		names, page.Next = names[:q.Tenants], names[q.Tenants-1]
+		names = names[:q.Tenants]
+		page.Next = names[q.Tenants-1]
 	}
 	for _, name := range names {
 		for n, left := ix.rows[name].first(), q.Depth; n != nil && n.at <= now && left > 0; n = n.next[0] {

@@ -121,9 +121,11 @@ func (t *Tx) Append(ctx context.Context, recs ...*storage.Record) error {
 	for _, rec := range recs {
 		r := t.s.outbox.newRow(rec, now)
 		if rec.Delay > 0 {
-			r.Status, r.due = storage.Delayed, plus(now, rec.Delay)
+			r.Status = storage.Delayed
+			r.due = plus(now, rec.Delay)
 		} else if !rec.DueAt.IsZero() {
-			r.Status, r.due = storage.Delayed, t.s.moment(rec.DueAt)
+			r.Status = storage.Delayed
+			r.due = t.s.moment(rec.DueAt)
 		}
 		t.rows = append(t.rows, r)
 		t.ids[r.ID] = true

@@ -46,7 +46,9 @@ func (m *member) arrivals(ctx context.Context, recs []*storage.Record) (arrivals
 			return a, fmt.Errorf("record %s has version %q, but the member has %q", rec.ID, rec.Version, m.in.Version)
 		}
 		if d := m.incoming(rec, now); !seen[d.identity()] {
-			seen[d.identity()], a.records[d], a.docs = true, rec, append(a.docs, d)
+			seen[d.identity()] = true
+			a.records[d] = rec
+			a.docs = append(a.docs, d)
 		}
 	}
 	return a, nil
@@ -54,18 +56,27 @@ func (m *member) arrivals(ctx context.Context, recs []*storage.Record) (arrivals
 
 func (m *member) incoming(rec *storage.Record, now bson.DateTime) *message {
 	d := m.s.newMessage(rec, now)
-	d.Version, d.Group, d.Subscriber, d.MessageID, d.Owner = m.in.Version, rec.Group, rec.Subscriber, toText(ids.Short(rec.MessageID)), m.number
+	d.Version = m.in.Version
+	d.Group = rec.Group
+	d.Subscriber = rec.Subscriber
+	d.MessageID = toText(ids.Short(rec.MessageID))
+	d.Owner = m.number
 	switch {
 	case control.HeldOnArrival(rec):
-		d.Status, d.Error, d.Due = storage.Failed, storage.CleanError(rec.Fault), new(after(now, storage.HoldFor(rec.FaultCallback)))
+		d.Status = storage.Failed
+		d.Error = storage.CleanError(rec.Fault)
+		d.Due = new(after(now, storage.HoldFor(rec.FaultCallback)))
 	case rec.Fault != "":
-		d.Status, d.Error, d.Expires = storage.Failed, storage.CleanError(rec.Fault), new(after(now, rec.FaultExpires))
+		d.Status = storage.Failed
+		d.Error = storage.CleanError(rec.Fault)
+		d.Expires = new(after(now, rec.FaultExpires))
 		if !rec.FaultCallback {
 			d.Owner = 0
 			d.Due = nil
 		}
 	case rec.Subscriber == "":
-		d.Owner, d.Unmatched = 0, joined(d.Version, d.Group)
+		d.Owner = 0
+		d.Unmatched = joined(d.Version, d.Group)
 	case rec.Shared:
 		d.Owner = 0
 	}

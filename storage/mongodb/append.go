@@ -77,9 +77,11 @@ func (s *Store) outgoing(rec *storage.Record, now bson.DateTime) *message {
 	d := s.newMessage(rec, now)
 	switch {
 	case rec.Delay > 0:
-		d.Status, d.Due = storage.Delayed, new(after(now, rec.Delay)+1) // now is truncated
+		d.Status = storage.Delayed
+		d.Due = new(after(now, rec.Delay) + 1) // now is truncated
 	case !rec.DueAt.IsZero():
-		d.Status, d.Due = storage.Delayed, new(bson.NewDateTimeFromTime(rec.DueAt.Add(time.Millisecond-1)))
+		d.Status = storage.Delayed
+		d.Due = new(bson.NewDateTimeFromTime(rec.DueAt.Add(time.Millisecond - 1)))
 	}
 	d.enqueue()
 	return d

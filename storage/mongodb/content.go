@@ -39,7 +39,8 @@ func (s *Store) insert(ctx context.Context, b *box, docs []*message) error {
 		}
 		for part := range slices.Chunk(data, chunkSize) {
 			id := bson.NewObjectID()
-			ids, chunks = append(ids, id), append(chunks, chunk{id, part})
+			ids = append(ids, id)
+			chunks = append(chunks, chunk{id, part})
 		}
 		return nil, ids
 	}
@@ -109,7 +110,8 @@ func (s *Store) load(ctx context.Context, b *box, d *message) (bool, error) {
 	whole := func(inline []byte, ids []bson.ObjectID) []byte {
 		return slices.Concat(append(mapped(ids, func(id bson.ObjectID) []byte { return data[id] }), inline)...)
 	}
-	d.Headers, d.Body = whole(d.Headers, d.HeaderChunks), whole(d.Body, d.BodyChunks)
+	d.Headers = whole(d.Headers, d.HeaderChunks)
+	d.Body = whole(d.Body, d.BodyChunks)
 	return true, nil
 }
 

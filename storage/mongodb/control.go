@@ -58,15 +58,18 @@ func controlUpdate(a storage.Action, r *storage.Row, now bson.DateTime, keep tim
 	c := control.Of(a, r)
 	set, unset := bson.M{"error": c.Error}, []string{"ordered", "unmatched"}
 	if c.Ends {
-		set["status"], set["expires"] = storage.Failed, after(now, keep)
+		set["status"] = storage.Failed
+		set["expires"] = after(now, keep)
 	}
 	if c.FailsNow {
 		set["updated"] = now
 	}
 	if c.KeepOwner {
-		set["due"], set["queue"] = now, queueName(r.Version, r.Group, r.Subscriber, r.Owner)
+		set["due"] = now
+		set["queue"] = queueName(r.Version, r.Group, r.Subscriber, r.Owner)
 	} else if c.Ends {
-		set["owner"], unset = int64(0), append(unset, "due", "queue")
+		set["owner"] = int64(0)
+		unset = append(unset, "due", "queue")
 	}
 	if a == storage.Erase {
 		return erasing(set, unset...)
@@ -77,7 +80,10 @@ func controlUpdate(a storage.Action, r *storage.Row, now bson.DateTime, keep tim
 // erasing returns an update that also erases the content. The caller removes the chunks.
 func erasing(set bson.M, unset ...string) bson.M {
 	content := []byte(storage.ErasedContent)
-	set["erased"], set["headers"], set["body"], set["size"] = true, content, content, 2*len(content)
+	set["erased"] = true
+	set["headers"] = content
+	set["body"] = content
+	set["size"] = 2 * len(content)
 	return bson.M{"$set": set, "$unset": fields(append(unset, "key", "tenant", "header_chunks", "body_chunks")...)}
 }
 

@@ -44,7 +44,8 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field stri
 			if err != nil {
 				return c, err
 			}
-			c.States, c.Lines = append(c.States, total), append(c.Lines, lines...)
+			c.States = append(c.States, total)
+			c.Lines = append(c.Lines, lines...)
 		}
 		return c, nil
 	})
@@ -64,7 +65,9 @@ func (b *box) countState(
 		total.More = n > most
 		return total, nil, err
 	case storage.StateRetrying:
-		filter["due"], filter["expires"], index = exists(), missing(), indexRetrying
+		filter["due"] = exists()
+		filter["expires"] = missing()
+		index = indexRetrying
 		filter["$nor"] = bson.A{isHeld}
 	case storage.StateFailed:
 		filter["$or"] = bson.A{bson.M{"expires": exists()}, isHeld}
@@ -96,7 +99,7 @@ func (b *box) countState(
 			l.NextDueIn = between(now, l.NextDue)
 		}
 		lines = append(lines, l.LineCount)
-		total.Rows = total.Rows + l.Rows
+		total.Rows += l.Rows
 	}
 	slices.SortFunc(lines, func(a, b storage.LineCount) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))

@@ -63,7 +63,7 @@ func (m *member) Due(ctx context.Context, q storage.Query) (recs []*storage.Reco
 				continue
 			}
 			docs = append(docs, d)
-			bytes = bytes + d.Size
+			bytes += d.Size
 			if q.MaxBytes > 0 && bytes > q.MaxBytes {
 				break
 			}

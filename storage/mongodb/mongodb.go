@@ -158,9 +158,14 @@ func New(db *mongo.Database, cfg Config) *Store {
 	newBox := func(name string) *box {
 		return &box{collection(name, majority), collection(name, readconcern.Snapshot()), collection(name, readconcern.Local())}
 	}
-	s.outbox, s.inbox = newBox("published"), newBox("received")
-	s.chunks, s.instances, s.locks = collection("chunks", majority), collection("instances", majority), collection("locks", majority)
-	s.metadata, s.migrations, s.sagas = collection("metadata", majority), collection("migrations", majority), collection("sagas", majority)
+	s.outbox = newBox("published")
+	s.inbox = newBox("received")
+	s.chunks = collection("chunks", majority)
+	s.instances = collection("instances", majority)
+	s.locks = collection("locks", majority)
+	s.metadata = collection("metadata", majority)
+	s.migrations = collection("migrations", majority)
+	s.sagas = collection("sagas", majority)
 	s.schedules = collection("schedules", majority)
 	return s
 }

@@ -97,7 +97,7 @@ func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.P
 				return docs, next, nil
 			}
 			docs = append(docs, d)
-			bytes = bytes + d.Size
+			bytes += d.Size
 		}
 		next = seqOf(d.Seq)
 	}

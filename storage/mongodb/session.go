@@ -43,7 +43,8 @@ func (c *causality) record(sess *mongo.Session) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t := sess.OperationTime(); t != nil && t.After(c.operation) {
-		c.cluster, c.operation = sess.ClusterTime(), *t
+		c.cluster = sess.ClusterTime()
+		c.operation = *t
 	}
 }
 

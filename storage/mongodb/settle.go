@@ -163,7 +163,8 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 	}
 	set["takeovers"] = 0
 	if o.Kind == storage.Retry || o.Kind == storage.Fail {
-		set["status"], set["updated"] = storage.Failed, now
+		set["status"] = storage.Failed
+		set["updated"] = now
 		if o.Attempt > 0 {
 			set["retries"] = o.Attempt
 		}
@@ -176,7 +177,9 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 		set["due"] = after(now, o.After)
 		return bson.M{"$set": set}
 	case storage.Succeed:
-		set["status"], set["expires"], set["updated"] = storage.Succeeded, after(now, o.After), now
+		set["status"] = storage.Succeeded
+		set["expires"] = after(now, o.After)
+		set["updated"] = now
 		if o.Error == storage.ReplacedNote {
 			set["error"] = o.Error
 		}
@@ -186,7 +189,8 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 			if text, ok := set["error"]; ok {
 				set["error"] = bson.M{"$literal": text}
 			}
-			set["due"], set["queue"] = now, queueExpr(owner)
+			set["due"] = now
+			set["queue"] = queueExpr(owner)
 			return pipeline{{"$set": set}, {"$unset": bson.A{"ordered", "unmatched"}}}
 		}
 	}

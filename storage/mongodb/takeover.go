@@ -173,7 +173,8 @@ func (m *member) candidates(ctx context.Context, q storage.Query, orphans []*mes
 	var pipelines []pipeline
 	var keyed []*message
 	for _, d := range orphans {
-		if lane := laneOf(d, q); d.Queue == "" {
+		lane := laneOf(d, q)
+		if d.Queue == "" {
 			keyed = append(keyed, d)
 		} else if lane >= 0 {
 			pipelines = append(pipelines, append(dueIn(d.Queue, q.Lanes[lane], by), bson.M{"$project": fields("seq", "group", "subscriber", "owner", "due", "size")}))

@@ -112,7 +112,8 @@ type firstRows struct {
 func (r *firstRows) Close() {
 	r.Rows.Close()
 	if r.batch != nil {
-		r.batch, r.err = nil, r.batch.Close()
+		r.err = r.batch.Close()
+		r.batch = nil
 	}
 }
 
@@ -155,7 +156,8 @@ type firstRow struct {
 
 func (r firstRow) Scan(dest ...any) error {
 	err := r.row.Scan(dest...)
-	if closed := r.batch.Close(); err == nil {
+	closed := r.batch.Close()
+	if err == nil {
 		return closed
 	}
 	return err

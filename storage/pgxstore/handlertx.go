@@ -42,7 +42,8 @@ func (h *handlerTx) Exec(ctx context.Context, query string, args ...any) (tag pg
 		return h.inner.Exec(ctx, query, args...)
 	}
 	tag, err = results.Exec()
-	if closed := results.Close(); err == nil {
+	closed := results.Close()
+	if err == nil {
 		err = closed
 	}
 	return tag, err

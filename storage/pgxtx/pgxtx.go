@@ -77,7 +77,8 @@ func bind(tx pgx.Tx) (e storage.Execer, err error) {
 	}
 	defer func() {
 		if r := recover(); r != nil { // a wrapper around nothing, such as a zero pgxpool.Tx
-			e, err = nil, fmt.Errorf("pgxtx: %w: the %T wraps no transaction", storage.ErrNoTx, tx)
+			e = nil
+			err = fmt.Errorf("pgxtx: %w: the %T wraps no transaction", storage.ErrNoTx, tx)
 		}
 	}()
 	ctx := context.Background() //nolint:forbidigo // nothing is waited for

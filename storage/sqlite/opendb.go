@@ -37,6 +37,8 @@ func OpenDB(db *sql.DB, cfg gormstore.Config) (*gormstore.Store, error) {
 	if err := errors.Join(err, conn.Close()); err != nil {
 		return nil, fmt.Errorf("sqlite: open: %w", err)
 	}
-	wrapped.Dialector, wrapped.ConnPool, wrapped.Statement.ConnPool = sqlite.New(sqlite.Config{Conn: db}), db, db
+	wrapped.Dialector = sqlite.New(sqlite.Config{Conn: db})
+	wrapped.ConnPool = db
+	wrapped.Statement.ConnPool = db
 	return gormstore.New(wrapped, cfg), nil
 }

@@ -94,12 +94,14 @@ func (k *stmtCache) shrink() error {
 // close closes all.
 func (k *stmtCache) close() (err error) {
 	for _, s := range k.byText {
-		if e := s.Close(); err == nil {
+		e := s.Close()
+		if err == nil {
 			err = e
 		}
 	}
 	for _, s := range k.controls {
-		if e := s.Close(); err == nil {
+		e := s.Close()
+		if err == nil {
 			err = e
 		}
 	}

@@ -74,7 +74,10 @@ func acceptRepeated(e *env) {
 func acceptKey(e *env) {
 	m := e.join(storage.Inbox)
 	base := e.delivery("g", "s")
-	group, sub, topic, id := again(base), again(base), again(base), again(base)
+	group := again(base)
+	sub := again(base)
+	topic := again(base)
+	id := again(base)
 	group.Group = "g2"
 	sub.Subscriber = "s2"
 	topic.Topic = "orders.deleted"

@@ -66,7 +66,10 @@ func appendOrder(e *env) {
 
 func appendDelay(e *env) {
 	m := e.join(storage.Outbox)
-	delayed, dueAt, past, soon := e.message(m), e.message(m), e.message(m), e.message(m)
+	delayed := e.message(m)
+	dueAt := e.message(m)
+	past := e.message(m)
+	soon := e.message(m)
 	delayed.Delay = time.Hour
 	dueAt.DueAt = time.Now().Add(time.Hour)
 	past.DueAt = time.Now().Add(-time.Hour)
@@ -147,7 +150,10 @@ func wantDuplicate(e *env, err error) {
 
 func appendDuplicateCommitted(e *env) {
 	m := e.join(storage.Outbox)
-	first, before, beside, after := given(e.message(m)), e.message(m), e.message(m), e.message(m)
+	first := given(e.message(m))
+	before := e.message(m)
+	beside := e.message(m)
+	after := e.message(m)
 	e.publish(first)
 	tx := e.begin()
 	e.must(tx.Append(e.op(), before), "append")

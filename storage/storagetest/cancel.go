@@ -31,7 +31,9 @@ func cancelInTx(e *env) {
 		}
 	}
 	tx := e.begin()
-	delayed, replaced, scheduled := publish(tx, time.Hour), publish(tx, time.Hour), publish(tx, 0)
+	delayed := publish(tx, time.Hour)
+	replaced := publish(tx, time.Hour)
+	scheduled := publish(tx, 0)
 	e.must(tx.Commit(), "commit")
 
 	tx = e.begin()

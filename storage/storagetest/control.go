@@ -227,7 +227,8 @@ func controlHeldOnArrival(e *env, o storage.Operator) {
 	m := e.join(storage.Inbox)
 	for _, callback := range []bool{false, true} {
 		rec, next := e.delivery("g", "s"), e.delivery("g", "s")
-		rec.Key, next.Key = fmt.Sprint(callback), fmt.Sprint(callback)
+		rec.Key = fmt.Sprint(callback)
+		next.Key = fmt.Sprint(callback)
 		rec.Fault = "bad"
 		rec.FaultHold = true
 		rec.FaultCallback = callback

@@ -75,7 +75,9 @@ func dueOwn(e *env) {
 
 func dueQueues(e *env) {
 	m := e.join(storage.Inbox)
-	a, b, c := e.delivery("g1", "s1"), e.delivery("g1", "s2"), e.delivery("g2", "s1")
+	a := e.delivery("g1", "s1")
+	b := e.delivery("g1", "s2")
+	c := e.delivery("g2", "s1")
 	upper, space := e.delivery("G1", "s1"), e.delivery("g1", "s1 ")
 	e.accept(m, a, b, c, upper, space)
 	e.wantRows("g1 s1", e.due(m, allOf("g1", "s1")), a)
@@ -169,7 +171,10 @@ func dueIDs(e *env) {
 	m, other := e.join(storage.Outbox), e.join(storage.Outbox)
 	now, later := e.message(m), e.message(m)
 	later.Delay = time.Hour
-	theirs, final, unknown, bystander := e.message(other), e.message(m), e.message(m), e.message(m)
+	theirs := e.message(other)
+	final := e.message(m)
+	unknown := e.message(m)
+	bystander := e.message(m)
 	e.publish(now, later, theirs, final, bystander)
 	e.mustSettle(m, succeed(final))
 	q := byID(now, later, theirs, final, unknown, now)

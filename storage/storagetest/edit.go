@@ -13,7 +13,9 @@ func operateEdit(e *env) {
 	if !ok {
 		return
 	}
-	o, m, recs := e.operator(), e.join(storage.Inbox), e.deliveries(6, "g", "s")
+	o := e.operator()
+	m := e.join(storage.Inbox)
+	recs := e.deliveries(6, "g", "s")
 	failed, held := recs[0], recs[1]
 	held.Key = "k"
 	e.accept(m, recs...)

@@ -78,8 +78,11 @@ func faultUnmatched(e *env) {
 
 func faultExpires(e *env) {
 	m := e.join(storage.Inbox)
-	soon, pending, later := e.faulty("s", "x", false), e.faulty("s", "x", true), e.faulty("s", "x", false)
-	soon.FaultExpires, pending.FaultExpires = time.Millisecond, time.Millisecond
+	soon := e.faulty("s", "x", false)
+	pending := e.faulty("s", "x", true)
+	later := e.faulty("s", "x", false)
+	soon.FaultExpires = time.Millisecond
+	pending.FaultExpires = time.Millisecond
 	e.accept(m, soon, pending, later)
 	deleted := 0
 	e.eventually("the expired row is purged", func() bool {

@@ -24,7 +24,9 @@ func headsNotByQueue(e *env) {
 }
 
 func headsByID(e *env) {
-	m, other, heir := e.join(storage.Outbox), e.join(storage.Outbox), e.join(storage.Outbox)
+	m := e.join(storage.Outbox)
+	other := e.join(storage.Outbox)
+	heir := e.join(storage.Outbox)
 	recs := e.keyed(2, m, "a")
 	e.keyed(1, other, "b")
 	h := e.allHeads(m, "", "")
@@ -75,7 +77,9 @@ func headsAccepted(e *env) {
 }
 
 func headsStale(e *env) {
-	dead, serves, heir := e.join(storage.Inbox), e.join(storage.Inbox), e.join(storage.Inbox)
+	dead := e.join(storage.Inbox)
+	serves := e.join(storage.Inbox)
+	heir := e.join(storage.Inbox)
 	a, b := e.keyedDelivery("g", "gone", "a"), e.keyedDelivery("g", "gone", "b")
 	second, plain := e.keyedDelivery("g", "gone", "a"), e.delivery("g", "gone")
 	e.accept(dead, a, b, second, plain)

@@ -147,7 +147,9 @@ func headsRetried(e *env) {
 }
 
 func headsFields(e *env) {
-	m, dead, left := e.join(storage.Outbox), e.mortal(storage.Outbox), e.join(storage.Outbox)
+	m := e.join(storage.Outbox)
+	dead := e.mortal(storage.Outbox)
+	left := e.join(storage.Outbox)
 	recs := []*storage.Record{e.keyed(1, m, "a")[0], e.keyed(1, dead, "b")[0], e.keyed(1, left, "c")[0], e.keyed(1, nil, "d")[0]}
 	e.leave(left)
 	e.inherit(m, e.published(dead)) // declares it dead
@@ -167,7 +169,9 @@ func headsFields(e *env) {
 func headsQueues(e *env) {
 	foreign := e.other()
 	m, fm := e.join(storage.Inbox), foreign.join(storage.Inbox)
-	a, b, c := e.keyedDelivery("g", "s", "k"), e.keyedDelivery("g", "t", "k"), e.keyedDelivery("h", "s", "k")
+	a := e.keyedDelivery("g", "s", "k")
+	b := e.keyedDelivery("g", "t", "k")
+	c := e.keyedDelivery("h", "s", "k")
 	upper := e.keyedDelivery("G", "s", "k")
 	e.accept(m, a, b, c, upper)
 	theirs := foreign.keyedDelivery("g", "s", "k")
@@ -214,7 +218,8 @@ func headsKeys(e *env) {
 		key := fmt.Sprintf("key-%04d", i)
 		rec := e.message(m)
 		rec.Key = key
-		want, keys = append(want, rec), append(keys, key)
+		want = append(want, rec)
+		keys = append(keys, key)
 	}
 	e.publish(want...)
 	e.keyed(1, m, "other")
@@ -280,7 +285,8 @@ func headsDueWithin(e *env) {
 			wait time.Duration
 		}{{1, time.Hour}, {1, storage.HoldFor(true)}, {1, time.Second}, {4, time.Hour}, {1, storage.HoldFor(false)}, {3, 0}, {1, time.Hour}, {1, 0}} {
 			recs := make([]*storage.Record, key.rows)
-			if name := fmt.Sprint("\xff", i); box == storage.Outbox {
+			name := fmt.Sprint("\xff", i)
+			if box == storage.Outbox {
 				recs = e.keyed(key.rows, m, name)
 			} else {
 				for j := range recs {

@@ -53,7 +53,9 @@ func inboxTxBatch(e *env) {
 		return
 	}
 	in, other := e.join(storage.Inbox), e.join(storage.Inbox)
-	first, second, foreign := e.accepted(in), e.accepted(in), e.accepted(other)
+	first := e.accepted(in)
+	second := e.accepted(in)
+	foreign := e.accepted(other)
 	tx := e.begin()
 	wantLost(e, "settle", settler.SettleBatch(e.op(), tx, in, []storage.Outcome{succeed(first), succeed(foreign)}))
 	e.must(tx.Rollback(), "rollback")
@@ -77,8 +79,12 @@ func (e *env) lostTx(in, out storage.Member, rec *storage.Record) {
 }
 
 func inboxTxLost(e *env) {
-	in, heir, out := e.join(storage.Inbox), e.join(storage.Inbox), e.join(storage.Outbox)
-	taken, free, unknown := e.accepted(in), e.waiting(in), e.delivery("g", "s")
+	in := e.join(storage.Inbox)
+	heir := e.join(storage.Inbox)
+	out := e.join(storage.Outbox)
+	taken := e.accepted(in)
+	free := e.waiting(in)
+	unknown := e.delivery("g", "s")
 	e.leave(in)
 	e.wantRows("taken over", e.takeOver(heir, byID(taken)), taken)
 	for _, rec := range []*storage.Record{taken, free, unknown} {
@@ -89,7 +95,9 @@ func inboxTxLost(e *env) {
 }
 
 func inboxTxBeforeCommit(e *env) {
-	in, other, out := e.join(storage.Inbox), e.join(storage.Inbox), e.join(storage.Outbox)
+	in := e.join(storage.Inbox)
+	other := e.join(storage.Inbox)
+	out := e.join(storage.Outbox)
 	finish := func(rec, msg *storage.Record) error {
 		tx := e.begin()
 		defer func() { e.must(tx.Rollback(), "rollback") }()
@@ -153,7 +161,9 @@ func inboxTxOutcomes(e *env) {
 
 func inboxTxDuplicate(e *env) {
 	in, out := e.join(storage.Inbox), e.join(storage.Outbox)
-	rec, first, other := e.accepted(in), given(e.message(out)), e.message(out)
+	rec := e.accepted(in)
+	first := given(e.message(out))
+	other := e.message(out)
 	e.publish(first)
 	tx := e.begin()
 	wantDuplicate(e, tx.Append(e.op(), e.twin(first)))

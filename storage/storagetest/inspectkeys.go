@@ -14,7 +14,9 @@ func inspectKeys(e *env) {
 	if e.inspector() == nil {
 		return
 	}
-	m, out, other := e.join(storage.Inbox), e.join(storage.Outbox), e.other()
+	m := e.join(storage.Inbox)
+	out := e.join(storage.Outbox)
+	other := e.other()
 	e.accept(m, e.keyedDelivery("keyed", "t", "b"), e.keyedDelivery("mixed", "s", "b"))
 	e.keyed(2, out, "b")
 	done := e.keyedDelivery("done", "s", "a")

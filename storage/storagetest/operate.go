@@ -148,7 +148,10 @@ func operateInFlight(e *env) {
 		return
 	}
 	m := e.join(storage.Outbox)
-	due, orphan, late, pending := e.published(m), e.published(nil), e.delayedDue(m), e.published(m)
+	due := e.published(m)
+	orphan := e.published(nil)
+	late := e.delayedDue(m)
+	pending := e.published(m)
 	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
 	for a := storage.Requeue; a <= storage.Delete; a++ {
 		e.wantIDs(a.String()+" of rows in flight", e.operate(o, a, storage.Outbox, due, orphan, late, pending))

@@ -95,7 +95,9 @@ func operatorMessageID(e *env) {
 	in, out := e.join(storage.Inbox), e.join(storage.Outbox)
 	msg, other := e.published(out), e.published(out)
 	recs := e.deliveries(3, "g", "s")
-	recs[1].Subscriber, recs[1].MessageID, recs[2].Topic = "t", recs[0].MessageID, "orders.paid"
+	recs[1].Subscriber = "t"
+	recs[1].MessageID = recs[0].MessageID
+	recs[2].Topic = "orders.paid"
 	e.accept(in, recs...)
 	e.wantSet("inbox", e.all(o, storage.Filter{Box: storage.Inbox, MessageID: recs[0].MessageID}), recs[:2]...)
 	e.wantSet("inbox and subscriber", e.all(o, storage.Filter{Box: storage.Inbox, MessageID: recs[0].MessageID, Subscriber: "t"}), recs[1])
@@ -103,7 +105,8 @@ func operatorMessageID(e *env) {
 	e.wantRows("outbox", e.all(o, storage.Filter{Box: storage.Outbox, MessageID: msg.ID.String()}), msg)
 	e.wantRows("outbox, no UUID", e.all(o, storage.Filter{Box: storage.Outbox, MessageID: "x"}))
 	odd := e.deliveries(2, "g", "s")
-	odd[0].MessageID, odd[1].MessageID = strings.Repeat("i", 300), "a\x00\xff"
+	odd[0].MessageID = strings.Repeat("i", 300)
+	odd[1].MessageID = "a\x00\xff"
 	e.accept(in, odd...)
 	for _, rec := range odd {
 		e.wantSet("an id as it was delivered", e.all(o, storage.Filter{Box: storage.Inbox, MessageID: rec.MessageID}), rec)

@@ -98,8 +98,12 @@ func purgeLimit(e *env) {
 
 func purgeScope(e *env) {
 	foreign := e.other()
-	out, in, fm := e.join(storage.Outbox), e.join(storage.Inbox), foreign.join(storage.Outbox)
-	sent, received, theirs := e.published(out), e.accepted(in), foreign.published(fm)
+	out := e.join(storage.Outbox)
+	in := e.join(storage.Inbox)
+	fm := foreign.join(storage.Outbox)
+	sent := e.published(out)
+	received := e.accepted(in)
+	theirs := foreign.published(fm)
 	expired := func(rec *storage.Record) storage.Outcome {
 		return storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: time.Microsecond} // all have expired before the first purge
 	}

@@ -51,8 +51,15 @@ func sagaRecords(e *env, s storage.SagaStore) {
 	e.insertSaga(s, tx, e.saga("z"), true)
 	e.must(tx.Rollback(), "rollback")
 
-	now, due, later, expired := time.Now().Truncate(time.Second), e.saga("b"), e.saga("c"), e.saga("d")
-	due.Due, later.Due, later.Definition, later.Keep, expired.Keep = now, now.Add(time.Second), "v2", time.Hour, time.Millisecond
+	now := time.Now().Truncate(time.Second)
+	due := e.saga("b")
+	later := e.saga("c")
+	expired := e.saga("d")
+	due.Due = now
+	later.Due = now.Add(time.Second)
+	later.Definition = "v2"
+	later.Keep = time.Hour
+	expired.Keep = time.Millisecond
 	tx = e.begin()
 	for _, r := range []storage.SagaRecord{e.saga("a"), e.saga("A"), due, later, expired} {
 		e.insertSaga(s, tx, r, true)
@@ -93,7 +100,8 @@ func sagaLock(e *env, s storage.SagaStore) {
 		if err != nil {
 			return err
 		}
-		r.Status, r.Content = "completed", append(content, '+')
+		r.Status = "completed"
+		r.Content = append(content, '+')
 		if err := s.UpdateSaga(ctx, tx, r); err != nil {
 			return err
 		}
@@ -136,7 +144,8 @@ func sagaBatches(e *env, s storage.SagaStore) {
 			return err
 		}
 		for i, r := range changed {
-			changed[i].Status, changed[i].Content = "completed", append(contents[r.ID], '+')
+			changed[i].Status = "completed"
+			changed[i].Content = append(contents[r.ID], '+')
 		}
 		if err := batches.UpdateSagas(ctx, tx, changed); err != nil {
 			return err
@@ -153,7 +162,8 @@ func sagaBatches(e *env, s storage.SagaStore) {
 			e.Errorf("%+v: got %q, want %q", q, got, want)
 		}
 	}
-	records[1].Keep, records[2].Keep = time.Hour, time.Millisecond
+	records[1].Keep = time.Hour
+	records[2].Keep = time.Millisecond
 	e.must(patiently(increment), "update")
 	e.eventually("only the expired record is purged", func() bool {
 		_, err := s.PurgeSagas(e.op(), 10)

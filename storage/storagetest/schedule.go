@@ -101,8 +101,12 @@ func timerInOpenTx(e *env, s storage.ScheduleStore) {
 func timerReplace(e *env, s storage.ScheduleStore) {
 	m := e.join(storage.Outbox)
 	later := func() *storage.Record { return e.timerRecord(m, time.Hour) }
-	first, other, due, cancelled := later(), later(), e.timerRecord(m, 0), e.timerRecord(m, 0)
-	due.DueAt, cancelled.DueAt = time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	first := later()
+	other := later()
+	due := e.timerRecord(m, 0)
+	cancelled := e.timerRecord(m, 0)
+	due.DueAt = time.Now().Add(-time.Hour)
+	cancelled.DueAt = time.Now().Add(time.Hour)
 	tx := e.begin()
 	for name, rec := range map[string]*storage.Record{"a": first, "A": other, "due": due, "cancelled": cancelled} {
 		e.mustSetTimer(s, tx, name, rec, false)
@@ -114,7 +118,9 @@ func timerReplace(e *env, s storage.ScheduleStore) {
 	e.must(tx.Rollback(), "rollback")
 	e.mustRow(m, first)
 
-	second, third, afterDue := later(), later(), later()
+	second := later()
+	third := later()
+	afterDue := later()
 	tx = e.begin()
 	e.mustSetTimer(s, tx, "a", second, true)
 	e.mustSetTimer(s, tx, "a", third, true)
@@ -192,7 +198,8 @@ func scheduleSave(e *env, s storage.ScheduleStore) {
 	e.must(errors.Join(err, tx.Rollback()), "save and roll back")
 	for previous := range int64(2) {
 		var wins atomic.Int32
-		r.Revision, r.Content = previous+1, []byte{0, 0xff, byte(previous)}
+		r.Revision = previous + 1
+		r.Content = []byte{0, 0xff, byte(previous)}
 		errs := make([]error, 4)
 		together(len(errs), func(i int) {
 			var saved bool
@@ -269,7 +276,10 @@ func scheduleArchive(e *env, s storage.ScheduleStore) {
 }
 
 func scheduleOwners(e *env, s storage.ScheduleStore) {
-	running, left, expired, outbox := e.join(storage.Inbox), e.join(storage.Inbox), e.mortal(storage.Inbox), e.join(storage.Outbox)
+	running := e.join(storage.Inbox)
+	left := e.join(storage.Inbox)
+	expired := e.mortal(storage.Inbox)
+	outbox := e.join(storage.Outbox)
 	e.leave(left)
 	var live []int64
 	e.eventually("an expired lease is not live", func() bool {

@@ -17,7 +17,8 @@ func operatorSearch(e *env) {
 	recs := e.messages(3, m)
 	recs[0].Headers = wire.EncodeHeaders(map[string]string{"cap-key": `订单"<1>`, "cap-corr-id": "c1"})
 	recs[1].Headers = wire.EncodeHeaders(map[string]string{"cap-corr-id": "c10", "note": `"cap-corr-id":"c1"`, "user": "ZOE8"})
-	recs[2].Key, recs[2].Body = "k", []byte("\x00\xff订单 295%\x00\xc3ZoE7")
+	recs[2].Key = "k"
+	recs[2].Body = []byte("\x00\xff订单 295%\x00\xc3ZoE7")
 	recs[0].Body = []byte(`"\u005Aoe8"`)
 	e.publish(recs...)
 	for i, text := range []string{"Card DECLINED: 余额不足", "disk is 100% full", "timeout"} {

@@ -85,7 +85,9 @@ func unmatchedOrder(e *env) {
 
 func unmatchedGroups(e *env) {
 	m := e.join(storage.Inbox)
-	a, b, c := e.delivery("a", ""), e.delivery("b", ""), e.delivery("c", "")
+	a := e.delivery("a", "")
+	b := e.delivery("b", "")
+	c := e.delivery("c", "")
 	for _, rec := range []*storage.Record{c, a, b} {
 		e.accept(m, rec)
 	}

@@ -19,7 +19,8 @@ func staleCases() []testCase {
 func staleAge(e *env) {
 	heir := e.join(storage.Outbox)
 	old, recent := e.message(nil), e.message(nil)
-	old.DueAt, recent.DueAt = time.Now().Add(-2*time.Hour), time.Now().Add(-30*time.Minute)
+	old.DueAt = time.Now().Add(-2 * time.Hour)
+	recent.DueAt = time.Now().Add(-30 * time.Minute)
 	e.publish(old, recent)
 	q := allOf("", "")
 	q.Stale = time.Hour
@@ -31,7 +32,9 @@ func staleAge(e *env) {
 
 func staleGroup(e *env) {
 	m, heir := e.join(storage.Inbox), e.join(storage.Inbox)
-	a, b, unmatched := e.delivery("g", "a"), e.delivery("g", "b"), e.delivery("g", "")
+	a := e.delivery("g", "a")
+	b := e.delivery("g", "b")
+	unmatched := e.delivery("g", "")
 	elsewhere, final := e.delivery("h", "a"), e.delivery("g", "a")
 	e.accept(m, a, b, unmatched, elsewhere, final)
 	e.mustSettle(m, succeed(final))
@@ -56,8 +59,12 @@ func staleGroup(e *env) {
 }
 
 func staleServed(e *env) {
-	dead, serves, heir := e.join(storage.Inbox), e.join(storage.Inbox), e.join(storage.Inbox)
-	left, own, gone := e.delivery("g", "a"), e.delivery("g", "a"), e.delivery("g", "b")
+	dead := e.join(storage.Inbox)
+	serves := e.join(storage.Inbox)
+	heir := e.join(storage.Inbox)
+	left := e.delivery("g", "a")
+	own := e.delivery("g", "a")
+	gone := e.delivery("g", "b")
 	e.accept(dead, left, gone)
 	e.accept(serves, own)
 	e.leave(dead)
@@ -81,7 +88,9 @@ func staleServed(e *env) {
 
 func staleWithout(e *env) {
 	m, heir := e.join(storage.Inbox), e.join(storage.Inbox)
-	a, b, unmatched := e.delivery("g", "a"), e.delivery("g", "b"), e.delivery("g", "")
+	a := e.delivery("g", "a")
+	b := e.delivery("g", "b")
+	unmatched := e.delivery("g", "")
 	e.accept(m, a, b, unmatched)
 	e.leave(m)
 	e.wantRows("queue a", e.takeOver(heir, allOf("g", "a")), a)

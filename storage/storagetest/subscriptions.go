@@ -13,7 +13,9 @@ func inspectSubscriptions(e *env) {
 		return
 	}
 	m, other := e.join(storage.Inbox), e.other()
-	plain, keyed, retried := e.deliveries(3, "a", "plain"), e.delivery("a", "keyed"), e.delivery("a", "retried")
+	plain := e.deliveries(3, "a", "plain")
+	keyed := e.delivery("a", "keyed")
+	retried := e.delivery("a", "retried")
 	plain[1].Topic = "another.topic"
 	keyed.Key = "k"
 	e.accept(m, append(plain, keyed, retried, e.delivery("b", "plain"))...)

@@ -43,7 +43,8 @@ func takeOverDead(e *env) {
 		heir, mortal := e.join(box), e.mortal(box)
 		rec, q := e.message(mortal), allOf("", "")
 		if box == storage.Inbox {
-			rec, q = e.delivery("g", "s"), allOf("g", "s")
+			rec = e.delivery("g", "s")
+			q = allOf("g", "s")
 			e.accept(mortal, rec)
 		} else {
 			e.publish(rec)
@@ -168,8 +169,12 @@ func takeOverBeating(e *env) {
 }
 
 func takeOverByID(e *env) {
-	m, live, heir := e.join(storage.Outbox), e.join(storage.Outbox), e.join(storage.Outbox)
-	now, later, other := e.message(m), e.message(m), e.message(m)
+	m := e.join(storage.Outbox)
+	live := e.join(storage.Outbox)
+	heir := e.join(storage.Outbox)
+	now := e.message(m)
+	later := e.message(m)
+	other := e.message(m)
 	later.Delay = time.Hour
 	theirs := e.message(live)
 	e.publish(now, later, other, theirs)
@@ -188,7 +193,9 @@ func takeOverByID(e *env) {
 
 func takeOverFinal(e *env) {
 	m, heir := e.join(storage.Inbox), e.join(storage.Inbox)
-	done, failed, later := e.accepted(m), e.accepted(m), e.accepted(m)
+	done := e.accepted(m)
+	failed := e.accepted(m)
+	later := e.accepted(m)
 	e.mustSettle(m, succeed(done), storage.Outcome{ID: failed.ID, Kind: storage.Fail, After: time.Hour},
 		storage.Outcome{ID: later.ID, Kind: storage.Postpone, After: time.Hour})
 	e.leave(m)
@@ -197,7 +204,9 @@ func takeOverFinal(e *env) {
 }
 
 func takeOverCallback(e *env) {
-	m, mortal, heir := e.join(storage.Inbox), e.mortal(storage.Inbox), e.join(storage.Inbox)
+	m := e.join(storage.Inbox)
+	mortal := e.mortal(storage.Inbox)
+	heir := e.join(storage.Inbox)
 	left, dead := e.accepted(m), e.accepted(mortal)
 	e.mustSettle(m, storage.Outcome{ID: left.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
 	e.mustSettle(mortal, storage.Outcome{ID: dead.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
@@ -240,7 +249,9 @@ func takeOverSettleLate(e *env) {
 }
 
 func takeOverByEnded(e *env) {
-	left, dead, heir := e.join(storage.Outbox), e.mortal(storage.Outbox), e.join(storage.Outbox)
+	left := e.join(storage.Outbox)
+	dead := e.mortal(storage.Outbox)
+	heir := e.join(storage.Outbox)
 	e.leave(left)
 	e.inherit(heir, e.published(dead))
 	free := e.published(nil)

@@ -33,7 +33,8 @@ func withTenants(run func(*env, storage.Member)) func(*env) {
 func (e *env) acceptFor(m storage.Member, tenant string, keys ...string) []*storage.Record {
 	recs := e.deliveries(len(keys), "g", "s")
 	for i, rec := range recs {
-		rec.Tenant, rec.Key = tenant, keys[i] //nolint:gosec // there is a record for each key
+		rec.Tenant = tenant
+		rec.Key = keys[i] //nolint:gosec // there is a record for each key
 	}
 	e.accept(m, recs...)
 	return recs
@@ -143,7 +144,8 @@ func tenantFilter(e *env) {
 		m := e.join(box)
 		recs, insert := e.messages(len(headers), m), e.publish
 		if box == storage.Inbox {
-			recs, insert = e.deliveries(len(headers), "g", "s"), func(recs ...*storage.Record) { e.accept(m, recs...) }
+			recs = e.deliveries(len(headers), "g", "s")
+			insert = func(recs ...*storage.Record) { e.accept(m, recs...) }
 		}
 		for i, rec := range recs {
 			rec.Headers = []byte(headers[i])

@@ -27,8 +27,10 @@ func (t *Transport) Audit(ctx context.Context) (all transport.Findings) {
 	found[2] = t.progress(ctx)
 	audits.Wait()
 	for _, f := range found {
-		all.Risks, all.Losses = append(all.Risks, f.Risks...), append(all.Losses, f.Losses...)
-		all.Settings, all.Progress = append(all.Settings, f.Settings...), append(all.Progress, f.Progress...)
+		all.Risks = append(all.Risks, f.Risks...)
+		all.Losses = append(all.Losses, f.Losses...)
+		all.Settings = append(all.Settings, f.Settings...)
+		all.Progress = append(all.Progress, f.Progress...)
 	}
 	slices.Sort(all.Risks)
 	slices.Sort(all.Losses)
@@ -61,7 +63,8 @@ func (t *Transport) progress(ctx context.Context) (found transport.Findings) {
 			state = "has an unknown backlog"
 		}
 		text := fmt.Sprintf("changing brokers: %s %s for group %s", t.other, state, name)
-		found.Risks, found.Progress = append(found.Risks, text), append(found.Progress, text)
+		found.Risks = append(found.Risks, text)
+		found.Progress = append(found.Progress, text)
 		if g.src.Ordered {
 			found.Risks = append(found.Risks, fmt.Sprintf("changing brokers: order does not span brokers; let group %s catch up before its publishers swap SendTo", name))
 		}

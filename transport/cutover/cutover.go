@@ -56,7 +56,8 @@ func (s *side) String() string { return fmt.Sprintf("%s (%s)", s.Traits().Name, 
 
 // New returns a transport without connecting. Creating the bus reports an invalid Config.
 func New(cfg Config) *Transport {
-	cfg.QuietPeriod, cfg.Logger = cmp.Or(cfg.QuietPeriod, time.Minute), cmp.Or(cfg.Logger, slog.Default())
+	cfg.QuietPeriod = cmp.Or(cfg.QuietPeriod, time.Minute)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	return &Transport{cfg: cfg, sending: &side{Transport: cfg.SendTo, field: "SendTo"}, other: &side{Transport: cfg.AlsoReceive, field: "AlsoReceive"}}
 }
 

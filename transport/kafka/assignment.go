@@ -92,7 +92,9 @@ func (m *member) accept(ctx context.Context, records []record, fetched kgo.Fetch
 		if r.Attrs.IsControl() {
 			a.marker = r
 		} else {
-			a.marker, a.delivered, records = nil, r.Offset+1, append(records, record{r, a})
+			a.marker = nil
+			a.delivered = r.Offset + 1
+			records = append(records, record{r, a})
 		}
 	}
 	m.passMarker(a)

@@ -37,7 +37,8 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 	found := t.auditor.Audit(ctx, t.inspect)
 	for _, w := range t.watches.Range {
 		excluded, stalled := w.(*groupWatch).unreadTopics()
-		found.Risks, found.Losses = append(found.Risks, excluded...), append(found.Losses, stalled...)
+		found.Risks = append(found.Risks, excluded...)
+		found.Losses = append(found.Losses, stalled...)
 	}
 	for risk := range t.warnings.Range {
 		found.Risks = append(found.Risks, risk.(string))
@@ -53,7 +54,8 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 	var subscribes bool
 	for _, w := range t.watches.Range {
-		subscribes, err = true, cmp.Or(err, w.(*groupWatch).checkIfDue(ctx))
+		subscribes = true
+		err = cmp.Or(err, w.(*groupWatch).checkIfDue(ctx))
 	}
 	var names []string
 	for name := range t.topics.Range {

@@ -53,7 +53,9 @@ func encodeBatch(records []*directRecord, compressor kgo.Compressor) ([]byte, kg
 	metrics := kgo.ProduceBatchMetrics{NumRecords: len(records), UncompressedBytes: len(b.Records)}
 	if compressor != nil {
 		if data, codec := compressor.Compress(new(bytes.Buffer), b.Records); codec > kgo.CodecNone && data != nil && len(data) < len(b.Records) {
-			b.Records, b.Attributes, metrics.CompressionType = data, int16(codec), uint8(codec)
+			b.Records = data
+			b.Attributes = int16(codec)
+			metrics.CompressionType = uint8(codec)
 		}
 	}
 	metrics.CompressedBytes = len(b.Records)

@@ -100,7 +100,9 @@ func (d *directProducer) produce(ctx context.Context, records []*outgoing, uncom
 
 // nextRequests returns, by leader, at most one batch for each partition.
 func (d *directProducer) nextRequests(records []*directRecord) map[int32][]*batch {
-	requests, sizes, batches := map[int32][]*batch{}, map[int32]int{}, map[partition]*batch{}
+	requests := map[int32][]*batch{}
+	sizes := map[int32]int{}
+	batches := map[partition]*batch{}
 	for _, r := range records {
 		if r.done {
 			continue
@@ -124,9 +126,11 @@ func (d *directProducer) nextRequests(records []*directRecord) map[int32][]*batc
 		}
 		if b == nil {
 			b = &batch{partition: to}
-			batches[to], requests[r.leader] = b, append(requests[r.leader], b)
+			batches[to] = b
+			requests[r.leader] = append(requests[r.leader], b)
 		}
-		r.batch, b.records = b, append(b.records, r)
+		r.batch = b
+		b.records = append(b.records, r)
 		sizes[r.leader] += size
 	}
 	return requests
@@ -140,7 +144,8 @@ func (produceByName) MaxVersion() int16 { return 12 }
 // send makes one request, and sets the results of its records.
 func (d *directProducer) send(ctx context.Context, leader int32, batches []*batch, uncompressed bool, progress func()) {
 	request := kmsg.NewPtrProduceRequest()
-	request.Acks, request.TimeoutMillis = -1, int32(d.timeout.Milliseconds()) //nolint:gosec // the client has checked it
+	request.Acks = -1
+	request.TimeoutMillis = int32(d.timeout.Milliseconds()) //nolint:gosec // the client has checked it
 	compressor, metrics := d.compressor, make([]kgo.ProduceBatchMetrics, len(batches))
 	if uncompressed {
 		compressor = nil

@@ -96,7 +96,8 @@ func (p *producer) retryRejected(ctx context.Context, records []*outgoing, errs 
 	var indexes []int
 	for i, err := range errs {
 		if isRejection(err) {
-			rejected, indexes = append(rejected, records[i]), append(indexes, i)
+			rejected = append(rejected, records[i])
+			indexes = append(indexes, i)
 		}
 	}
 	if len(rejected) > 0 {

@@ -186,7 +186,8 @@ func (m *member) suspend(ctx context.Context, topic string, cause error) error {
 func (m *member) unsubscribed(topics []topicInfo) (names []string) {
 	for _, topic := range topics {
 		if topic.readable() && !m.subscribed[topic.name] {
-			m.subscribed[topic.name], names = true, append(names, topic.name)
+			m.subscribed[topic.name] = true
+			names = append(names, topic.name)
 		}
 	}
 	return names

@@ -55,7 +55,8 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 			errs[i] = broker.Permanent(err)
 			continue
 		}
-		records[i].topic, records[i].encode = name, func() *kgo.Record { return t.encode(name, m) }
+		records[i].topic = name
+		records[i].encode = func() *kgo.Record { return t.encode(name, m) }
 		valid = append(valid, &records[i])
 	}
 	t.store(ctx, valid)

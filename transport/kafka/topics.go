@@ -111,7 +111,8 @@ func (t *Transport) createTopics(ctx context.Context, names []string, failed map
 		configs[setting] = &value
 	}
 	if names[0] == t.patternsTopic() { // which is always created alone
-		partitions, configs = 1, map[string]*string{"cleanup.policy": new("compact")}
+		partitions = 1
+		configs = map[string]*string{"cleanup.policy": new("compact")}
 	}
 	created, err := t.admin().CreateTopics(ctx, partitions, cmp.Or(t.cfg.Replicas, -1), configs, names...)
 	if err != nil {

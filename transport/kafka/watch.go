@@ -69,7 +69,8 @@ func (t *Transport) watch(src transport.Source) *groupWatch {
 	if !slices.Equal(w.src.Topics, src.Topics) {
 		clear(w.topics)
 	}
-	w.src, w.named = src, t.namedTopics(src)
+	w.src = src
+	w.named = t.namedTopics(src)
 	return w
 }
 

@@ -52,7 +52,8 @@ func newConnection(cfg Config) *connection {
 			report(conn, sub, err)
 		}
 	}
-	o.ReconnectBufSize, o.RetryOnFailedConnect = -1, false // the outbox buffers, and the bus retries
+	o.ReconnectBufSize = -1        // the outbox buffers
+	o.RetryOnFailedConnect = false // the bus retries
 	return c
 }
 

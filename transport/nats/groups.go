@@ -235,10 +235,16 @@ func (g *group) ensureConsumer(ctx context.Context) (*jetstream.ConsumerInfo, er
 			}
 			cfg.Metadata = map[string]string{metadataPatterns: string(encoded)}
 		}
-		cfg.FilterSubject, cfg.FilterSubjects, cfg.AckWait = "", limitFilters(g.filters(patterns...)), g.cfg.AckWait
-		if _, err := g.js.CreateOrUpdateConsumer(ctx, g.cfg.Stream, cfg); err == nil {
+		cfg.FilterSubject = ""
+		cfg.FilterSubjects = limitFilters(g.filters(patterns...))
+		cfg.AckWait = g.cfg.AckWait
+		_, err = g.js.CreateOrUpdateConsumer(ctx, g.cfg.Stream, cfg)
+		if err == nil {
 			written = true
-		} else if failures++; failures == maxFailures {
+			continue
+		}
+		failures++
+		if failures == maxFailures {
 			return nil, fmt.Errorf("consumer %s: %w", g.durable, err)
 		}
 	}

@@ -122,7 +122,9 @@ func (p *puller) await(ctx context.Context) (msgs []*natsgo.Msg, err error) {
 func (p *puller) count(msg *natsgo.Msg) {
 	p.idle = false
 	if open := p.open; open != nil {
-		open.batch, open.bytes, open.served = open.batch-1, open.bytes-msg.Size(), true
+		open.batch--
+		open.bytes -= msg.Size()
+		open.served = true
 		if open.batch == 0 || open.bytes <= 0 {
 			p.finish(open.bytes <= 0)
 		}

@@ -71,7 +71,8 @@ func (t *Transport) filters(patterns ...string) (filters []string) {
 func addFilter(filters [][]string, words []string) [][]string {
 	for i := 0; i < len(filters); i++ {
 		if overlap(filters[i], words) {
-			words, filters = merge(filters[i], words), slices.Delete(filters, i, i+1)
+			words = merge(filters[i], words)
+			filters = slices.Delete(filters, i, i+1)
 			i = -1 // the wider filter may overlap earlier ones
 		}
 	}

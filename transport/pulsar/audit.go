@@ -69,7 +69,8 @@ func (a *audit) beginDeclare(name string, topics []string) (check []string) {
 	for _, topic := range topics {
 		s := subscription{topic, name}
 		if _, known := a.expired[s]; !a.resuming || !known || a.unchecked[s] {
-			a.unchecked[s], check = true, append(check, topic)
+			a.unchecked[s] = true
+			check = append(check, topic)
 		}
 	}
 	return check

@@ -164,7 +164,8 @@ func (l *confirmChannel) settle(ctx context.Context, window []*outgoing) (cause 
 		}
 		l.broken = true
 		if !asked {
-			asked, cause = true, l.cause()
+			asked = true
+			cause = l.cause()
 		}
 		if cause == nil {
 			o.answer(l.unanswered(ctx))

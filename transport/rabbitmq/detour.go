@@ -35,7 +35,8 @@ func (c Config) detourTopic(queue string, patterns []string, d amqp091.Delivery)
 		case from == queue:
 			return topicAt(routeOfDeath(death))
 		case death["reason"] == deathByExpiry && d.Headers[headerRetryState] == nil: // our own copies keep their topic
-			delayed, beforeDelay = true, cmp.Or(topicAt(routeOfDeath(death)), beforeDelay)
+			delayed = true
+			beforeDelay = cmp.Or(topicAt(routeOfDeath(death)), beforeDelay)
 		}
 	}
 	if !delayed {

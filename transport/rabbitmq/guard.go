@@ -78,7 +78,8 @@ func (g *guard) next() error {
 	size := binary.BigEndian.Uint32(g.frame[3:])
 	g.tune(size)
 	if g.frame[0] != headerFrame || size > maxGuarded {
-		g.out, g.pass = g.frame, int(size)+1 // the last byte is its end
+		g.out = g.frame
+		g.pass = int(size) + 1 // the last byte is its end
 		return nil
 	}
 	g.frame = append(g.frame, make([]byte, int(size)+1)...)

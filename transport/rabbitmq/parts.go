@@ -31,7 +31,8 @@ func (t *Transport) split(src transport.Source) (parts []part) {
 			p := part{new(*t), src}
 			p.cfg.Queues = map[string]string{src.Group: queue}
 			p.src.Topics = nil
-			i, parts = len(parts), append(parts, p)
+			i = len(parts)
+			parts = append(parts, p)
 		}
 		parts[i].src.Topics = append(parts[i].src.Topics, topic)
 	}

@@ -77,9 +77,11 @@ func (v variant) arguments(deadLetterTo string) amqp091.Table {
 		args[argDeliveryLimit] = noLimit
 	}
 	if deadLetterTo != "" {
-		args[argDeadLetterExchange], args[argDeadLetterKey] = "", deadLetterTo
+		args[argDeadLetterExchange] = ""
+		args[argDeadLetterKey] = deadLetterTo
 		if v.atLeastOnce {
-			args["x-dead-letter-strategy"], args["x-overflow"] = "at-least-once", "reject-publish"
+			args["x-dead-letter-strategy"] = "at-least-once"
+			args["x-overflow"] = "reject-publish"
 		}
 	}
 	return args

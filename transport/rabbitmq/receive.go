@@ -398,7 +398,9 @@ func (r *receiver) forgotten(ctx context.Context) bool {
 // batch makes deliveries of what is queued; over: nothing more will come.
 func (r *receiver) batch(ctx context.Context) (batch []transport.Delivery, over bool) {
 	r.mu.Lock()
-	raws, redelivered, over := r.queued, r.redelivered, r.over
+	raws := r.queued
+	redelivered := r.redelivered
+	over = r.over
 	r.queued = nil
 	r.redelivered = nil
 	r.mu.Unlock()

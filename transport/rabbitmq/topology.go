@@ -24,7 +24,8 @@ func onChannel(ctx context.Context, c *conn, f func(ch *amqp091.Channel) error) 
 			return err
 		}
 		err = f(ch)
-		if closeErr := ch.Close(); err == nil {
+		closeErr := ch.Close()
+		if err == nil {
 			err = closeErr
 		}
 		return err

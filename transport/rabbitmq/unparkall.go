@@ -58,14 +58,15 @@ func (t *Transport) unparkBatch(ctx context.Context, co *conn, ch *amqp091.Chann
 			break
 		}
 		fetched = append(fetched, d)
-		bytes = bytes + len(d.Body)
+		bytes += len(d.Body)
 		copies = append(copies, &outgoing{key: queue, pub: publishing(d, withoutDeaths(d.Headers))})
 	}
 	t.shared.publish.send(ctx, copies, t.cfg.declareExchange)
 	for i, d := range fetched {
 		err := copies[i].err
 		if err == nil {
-			n, err = n+1, classify(co.do(ctx, func() error { return d.Ack(false) }, nil))
+			n++
+			err = classify(co.do(ctx, func() error { return d.Ack(false) }, nil))
 		} else if counted(d) {
 			_ = t.repark(ctx, co, parkedQueue(queue), d) // otherwise it is requeued
 		}

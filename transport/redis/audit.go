@@ -24,7 +24,8 @@ func (t *Transport) inspect(ctx context.Context) ([]string, error) {
 	risks = t.auditor.Settings(risks...)
 	var denied []string
 	for _, part := range t.withParts() {
-		denied, err = append(denied, streamsOf(&part.denied, "")...), cmp.Or(part.maintainGroup(ctx, ""), err)
+		denied = append(denied, streamsOf(&part.denied, "")...)
+		err = cmp.Or(part.maintainGroup(ctx, ""), err)
 	}
 	if denied = broker.Union(denied, nil); len(denied) > 0 {
 		risks = append(risks, fmt.Sprintf("%d subscribed streams are skipped because the Redis user may not read them, among them %s",

@@ -43,7 +43,8 @@ func (t *Transport) backlog(ctx context.Context, group string, streams []string)
 	pipe := node.Pipeline()
 	exists, infos := make([]*goredis.IntCmd, len(streams)), make([]*goredis.XInfoGroupsCmd, len(streams))
 	for i, stream := range streams {
-		exists[i], infos[i] = pipe.Exists(ctx, stream), pipe.XInfoGroups(ctx, stream)
+		exists[i] = pipe.Exists(ctx, stream)
+		infos[i] = pipe.XInfoGroups(ctx, stream)
 	}
 	_, _ = pipe.Exec(ctx) // each command has its error
 	for i, stream := range streams {

@@ -37,7 +37,9 @@ func (r *reader) fetch(ctx context.Context, limit int) ([]record, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.streams, r.unread, r.refreshed = append(r.streams, added...), append(r.unread, added...), time.Now()
+		r.streams = append(r.streams, added...)
+		r.unread = append(r.unread, added...)
+		r.refreshed = time.Now()
 		if !r.src.Ordered {
 			r.unclaimed = slices.Clone(r.streams)
 		}
@@ -104,7 +106,7 @@ func (r *reader) readBacklog(ctx context.Context, mode string, queue *[]string, 
 			r.advance(streams[i], records, cursor{item[string](result, 1), item[int64](result, 2)})
 		}
 		all = append(all, records...)
-		size = size + bytes
+		size += bytes
 	}
 	r.budget.succeeded(size, time.Since(began))
 	if item[int64](reply, 3) == 1 {

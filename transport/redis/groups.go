@@ -197,10 +197,12 @@ func (t *Transport) createGroups(ctx context.Context, src transport.Source, stre
 	existed := map[string]bool{} // read first, because other receivers declare meanwhile
 	for _, stream := range streams {
 		_, existed[stream] = t.declared.Load(streamGroup{stream, src.Group})
-		keys, groups = append(keys, stream), append(groups, src.Group)
+		keys = append(keys, stream)
+		groups = append(groups, src.Group)
 		for group, wildcards := range others {
 			if broker.MatchAny(wildcards, strings.TrimPrefix(stream, t.cfg.Prefix)) {
-				keys, groups = append(keys, stream), append(groups, group)
+				keys = append(keys, stream)
+				groups = append(groups, group)
 			}
 		}
 	}

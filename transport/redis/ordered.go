@@ -41,7 +41,8 @@ func (t *Transport) lockKey(group string) string { return t.streamStateKey("leas
 func (r *reader) withLease(ctx context.Context, operation string, commits ...record) error {
 	keys, args := []string{r.lockKey(r.src.Group), r.deletedKey()}, []any{operation, r.id, r.cfg.Lease.Milliseconds(), r.src.Group}
 	for _, rec := range commits {
-		keys, args = append(keys, rec.stream), append(args, rec.ID, rec.ordinal)
+		keys = append(keys, rec.stream)
+		args = append(args, rec.ID, rec.ordinal)
 	}
 	held, err := r.eval(ctx, r.client, r.scripts.lease, keys, args...).Bool()
 	if err == nil && !held {
@@ -73,7 +74,8 @@ func (r *reader) commit(ctx context.Context, acked []record) error {
 	seen := map[string]bool{}
 	for _, rec := range slices.Backward(acked) {
 		if !seen[rec.stream] {
-			seen[rec.stream], last = true, append(last, rec)
+			seen[rec.stream] = true
+			last = append(last, rec)
 		}
 	}
 	return r.withLease(ctx, "commit", last...)

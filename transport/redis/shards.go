@@ -54,7 +54,8 @@ func (t *Transport) sendParts(ctx context.Context, msgs []*transport.Message) []
 		if _, sent := results[m.Topic]; !sent {
 			results[m.Topic] = t.part(t.streamKey(m.Topic)).Send(ctx, byTopic[m.Topic])
 		}
-		errs[i], results[m.Topic] = results[m.Topic][0], results[m.Topic][1:]
+		errs[i] = results[m.Topic][0]
+		results[m.Topic] = results[m.Topic][1:]
 	}
 	return errs
 }

@@ -131,7 +131,8 @@ func (s *session) serve(ctx context.Context) error {
 				reading, stop := context.WithCancel(ctx)
 				stops[q] = stop
 				readers.Go(func() {
-					if err := s.readQueue(reading, conn, q); reading.Err() == nil {
+					err := s.readQueue(reading, conn, q)
+					if reading.Err() == nil {
 						fail(fmt.Errorf("queue %s: %w", q, err))
 					}
 				})

@@ -97,7 +97,8 @@ func (h *inFlight) take(n int) ([]ack, []nack) {
 	defer h.mu.Unlock()
 	a, b := min(n, len(h.acks)), min(n, len(h.nacks))
 	acks, nacks := slices.Clone(h.acks[:a]), slices.Clone(h.nacks[:b])
-	h.acks, h.nacks = slices.Delete(h.acks, 0, a), slices.Delete(h.nacks, 0, b)
+	h.acks = slices.Delete(h.acks, 0, a)
+	h.nacks = slices.Delete(h.nacks, 0, b)
 	signal(h.freed)
 	if len(h.acks)+len(h.nacks) > 0 {
 		signal(h.flush)

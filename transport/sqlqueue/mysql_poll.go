@@ -137,7 +137,9 @@ func (*mysql) scan(row wmsql.Scanner, d *delivery, headers *[]byte) error {
 	var topic, id sql.NullString
 	var groups []byte
 	err := row.Scan(&d.seq, &topic, &id, headers, &d.msg.Body, &groups)
-	d.msg.Topic, d.msg.ID, d.groups = topic.String, id.String, unpackGroups(groups)
+	d.msg.Topic = topic.String
+	d.msg.ID = id.String
+	d.groups = unpackGroups(groups)
 	return err
 }
 

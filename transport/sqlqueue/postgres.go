@@ -102,7 +102,11 @@ func (p *postgres) insertQuery(rows []inserted, generation int64) wmsql.Query {
 	groups := make([]string, n)
 	headers, bodies := make([][]byte, n), make([][]byte, n)
 	for i, r := range rows {
-		topics[i], ids[i], groups[i], headers[i], bodies[i] = r.topic, r.id, "{"+list(r.groups)+"}", r.headers, r.body
+		topics[i] = r.topic
+		ids[i] = r.id
+		groups[i] = "{" + list(r.groups) + "}"
+		headers[i] = r.headers
+		bodies[i] = r.body
 	}
 	t := p.tables
 	return wmsql.Query{
@@ -228,7 +232,8 @@ SELECT seq FROM gone EXCEPT ALL SELECT seq FROM done`, r.group.id, r.id, seqs)
 func (p *postgres) nack(ctx context.Context, r *receiver, nacks []nack) error {
 	seqs, waits := make([]int64, len(nacks)), make([]int64, len(nacks))
 	for i, n := range nacks {
-		seqs[i], waits[i] = n.seq, n.after.Microseconds()
+		seqs[i] = n.seq
+		waits[i] = n.after.Microseconds()
 	}
 	_, err := p.exec(ctx, `UPDATE `+p.tables.deliveries+` d
 	SET receiver = NULL, due_at = clock_timestamp() + n.wait * interval '1 microsecond'

@@ -153,7 +153,8 @@ func (t *Transport) store(ctx context.Context, all []*sending) error {
 				all[i].err = errBehind
 				continue
 			}
-			in.msgs, in.groups = append(in.msgs, m), append(in.groups, groups[i])
+			in.msgs = append(in.msgs, m)
+			in.groups = append(in.groups, groups[i])
 			for _, g := range groups[i] {
 				woken[g] = struct{}{}
 			}

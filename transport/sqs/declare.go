@@ -201,7 +201,8 @@ func (q *queue) assume(topic string) bool {
 }
 
 func (t *Transport) sawSubscription(q *queue, topic string) {
-	q.subscribed[topic], q.due[topic] = time.Now(), time.Now().Add(t.cfg.RefreshInterval)
+	q.subscribed[topic] = time.Now()
+	q.due[topic] = time.Now().Add(t.cfg.RefreshInterval)
 	q.known.Store(topic, observed)
 }
 
@@ -284,7 +285,8 @@ func (t *Transport) adopt(ctx context.Context, q *queue, patterns []string, url 
 			return err
 		}
 	}
-	q.created, q.patterns = attributes["CreatedTimestamp"], broker.Union(q.patterns, patterns)
+	q.created = attributes["CreatedTimestamp"]
+	q.patterns = broker.Union(q.patterns, patterns)
 	q.url.Store(&url)
 	return nil
 }

@@ -191,7 +191,8 @@ func (r *reader) groupPatterns(ctx context.Context) ([]string, error) {
 	}
 	tags, err := r.tags(ctx, *r.url, onceSQS)
 	r.patterns = broker.Union(r.patterns, append(tagged(tags, tagPatterns), r.cfg.Topic))
-	r.patternsErr, r.patternsExpire = err, now.Add(r.cfg.cacheAge())
+	r.patternsErr = err
+	r.patternsExpire = now.Add(r.cfg.cacheAge())
 	if err == nil {
 		r.queue.risks.Delete("")
 		return r.patterns, nil

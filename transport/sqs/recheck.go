@@ -64,7 +64,8 @@ func (t *Transport) checkNext(ctx context.Context, q *queue) {
 	if tick := now.Add(-t.cfg.RefreshInterval / listingBudget); q.nextCheck.Before(tick) {
 		q.nextCheck = now
 	}
-	q.due[topic], q.nextCheck = now.Add(t.cfg.RefreshInterval), q.nextCheck.Add(t.checkGap(q))
+	q.due[topic] = now.Add(t.cfg.RefreshInterval)
+	q.nextCheck = q.nextCheck.Add(t.checkGap(q))
 	q.failures[topic] = cmp.Or(t.checkSubscription(ctx, q, topic), t.recordSubscriptions(ctx, q))
 }
 

@@ -99,7 +99,10 @@ var errNotListed = broker.Busy(errors.New("SNS does not list the new subscriptio
 func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, error) {
 	r.mu.Lock()
 	began, sent := time.Now(), r.sent
-	previous, refusal, earlier, fresh := r.target, r.refusal, r.listing, began.Before(r.expires)
+	previous := r.target
+	refusal := r.refusal
+	earlier := r.listing
+	fresh := began.Before(r.expires)
 	r.mu.Unlock()
 	if fresh {
 		return previous, refusal
@@ -136,7 +139,11 @@ func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, err
 		r.unchecked = time.Time{}
 		r.resume = time.Time{}
 	}
-	r.target, r.refusal, r.expires, r.listing, r.listed = target, refusal, time.Now().Add(age), all, began
+	r.target = target
+	r.refusal = refusal
+	r.expires = time.Now().Add(age)
+	r.listing = all
+	r.listed = began
 	r.delays = 0
 	r.failure = nil
 	r.covered = max(r.covered, sent)
@@ -152,7 +159,9 @@ const maxDoublings = 3
 func (t *Transport) delay(r *route, refusal error) error {
 	if !errors.Is(refusal, transport.ErrUnavailable) {
 		age := t.cfg.cacheAge() << min(r.delays, maxDoublings)
-		r.refusal, r.expires, r.delays = refusal, time.Now().Add(age+jitter(age/4)), r.delays+1
+		r.refusal = refusal
+		r.expires = time.Now().Add(age + jitter(age/4))
+		r.delays++
 	}
 	return refusal
 }
@@ -169,9 +178,13 @@ func (t *Transport) keepTarget(r *route, err error) (subscription, error) {
 		if kind := kindOf(err); known.endpoint == "" || !r.listed.IsZero() || kind != throttled && kind != outage {
 			return subscription{}, t.delay(r, sendError(err))
 		}
-		r.target, r.trouble, age = known, err, age/listingBudget // sends are unchecked until a listing succeeds
+		// Sends are unchecked until a listing succeeds.
+		r.target = known
+		r.trouble = err
+		age /= listingBudget
 	}
-	r.refusal, r.expires = nil, time.Now().Add(age)
+	r.refusal = nil
+	r.expires = time.Now().Add(age)
 	return r.target, nil
 }
 
@@ -255,9 +268,13 @@ func (t *Transport) checkTarget(ctx context.Context, r *route, target subscripti
 	case paused:
 		r.unchecked = began
 	case kindOf(err) == denied:
-		r.unchecked, r.trouble, r.resume = began, classify(err), time.Now().Add(t.cfg.RefreshInterval)
+		r.unchecked = began
+		r.trouble = classify(err)
+		r.resume = time.Now().Add(t.cfg.RefreshInterval)
 	default:
-		r.unchecked, r.trouble, r.resume = began, err, time.Now().Add(max(t.cfg.cacheAge(), 3*time.Since(began)))
+		r.unchecked = began
+		r.trouble = err
+		r.resume = time.Now().Add(max(t.cfg.cacheAge(), 3*time.Since(began)))
 	}
 	r.sent += n
 	return nil

@@ -176,7 +176,8 @@ func (t *Transport) entry(id string, o outgoing) types.PublishBatchRequestEntry 
 	}
 	if !t.cfg.DotNetCAP {
 		// With the message's id as the token, SNS would discard a requeued message.
-		e.MessageGroupId, e.MessageDeduplicationId = &o.group, new(rand.Text())
+		e.MessageGroupId = &o.group
+		e.MessageDeduplicationId = new(rand.Text())
 	}
 	return e
 }

@@ -32,7 +32,9 @@ func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []st
 		return err
 	}
 	q.tags = tags
-	add, owner, known := map[string]string{}, tags[tagGroup], tagged(tags, tagPatterns)
+	add := map[string]string{}
+	owner := tags[tagGroup]
+	known := tagged(tags, tagPatterns)
 	switch {
 	case t.cfg.Topic != "":
 		add = listTags(tagPatterns, patterns, known)

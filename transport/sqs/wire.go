@@ -170,7 +170,8 @@ func attributeValue(kind string, value json.RawMessage) string {
 
 // unescape reverses encode. It leaves what it cannot read as it is.
 func (c content) unescape() (headers map[string]string, body []byte) {
-	headers, body = c.attributes, []byte(c.text)
+	headers = c.attributes
+	body = []byte(c.text)
 	switch headers[attributeBody] {
 	case bodyEmpty:
 		body = nil

@@ -166,7 +166,8 @@ func openNATS(ctx context.Context, s *site) (b logBroker, _ error) {
 			for name, values := range msg.Headers() {
 				l.headers[name] = values[0]
 			}
-			lines, msgs = append(lines, l), append(msgs, msg)
+			lines = append(lines, l)
+			msgs = append(msgs, msg)
 		}
 		return lines, func() (err error) {
 			for _, msg := range msgs {
@@ -219,7 +220,8 @@ func openRedis(_ context.Context, s *site) (b logBroker, _ error) {
 		for _, entry := range read[0].Messages {
 			l := line{body: []byte(entry.Values["data"].(string))}
 			err = errors.Join(err, json.Unmarshal([]byte(entry.Values["headers"].(string)), &l.headers))
-			lines, ids = append(lines, l), append(ids, entry.ID)
+			lines = append(lines, l)
+			ids = append(ids, entry.ID)
 		}
 		return lines, func() error { return client.XAck(ctx, stream, s.groupQueue(), ids...).Err() }, err
 	}

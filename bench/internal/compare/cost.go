@@ -135,7 +135,8 @@ func sendByHand(ctx context.Context, pool *pgxpool.Pool, to *by, n int) error {
 	for ; n > 0; n -= batch {
 		ids, bodies := make([]string, min(batch, n)), make([][]byte, min(batch, n))
 		for i := range ids {
-			ids[i], bodies[i] = messageID(), incompressible()
+			ids[i] = messageID()
+			bodies[i] = incompressible()
 		}
 		rows, _ := pool.Query(ctx, `INSERT INTO outbox (id, topic, body) SELECT id, $1, body FROM unnest($2::uuid[], $3::bytea[]) AS m(id, body) RETURNING seq`,
 			topic, ids, bodies)

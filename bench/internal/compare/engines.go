@@ -120,7 +120,9 @@ func mariadbEngine() engine {
 			return []any{id[:], topic, h, body, len(h) + len(body)}
 		},
 		row: func(body []byte) any {
-			id, now, h := ids.New(), time.Now().UnixMicro(), headersLike(messageID())
+			id := ids.New()
+			now := time.Now().UnixMicro()
+			h := headersLike(messageID())
 			return &sizedRow{microsRow{ID: id[:], Version: "v1", Name: topic, Headers: h, Body: body, DueAt: now, AddedAt: now, UpdatedAt: now}, len(h) + len(body)}
 		},
 		wm: func() wmsql.SchemaAdapter { return wmsql.DefaultMySQLSchema{} },

@@ -62,7 +62,9 @@ func idleCost(ctx context.Context, seen *atomic.Int64, settle, long time.Duratio
 	if err := rest(ctx, settle); err != nil {
 		return measure{}, err
 	}
-	n, cpu, begun := seen.Load(), processorTime(), time.Now()
+	n := seen.Load()
+	cpu := processorTime()
+	begun := time.Now()
 	err := rest(ctx, long)
 	took := time.Since(begun).Seconds()
 	return measure{statements: float64(seen.Load()-n) / took, busy: float64((processorTime() - cpu).Microseconds()) / 1000 / took}, err

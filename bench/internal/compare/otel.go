@@ -131,7 +131,8 @@ func (s *site) instrument(ctx context.Context, bus *cap.Bus, cfg capotel.Config)
 		fmt.Printf("  one collection of all metrics: %.0f ms\n", 1000/m.rate)
 		return err
 	})
-	cfg.TracerProvider, cfg.MeterProvider = traces, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))
+	cfg.TracerProvider = traces
+	cfg.MeterProvider = sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))
 	if _, err := capotel.Instrument(bus, cfg); err != nil {
 		return err
 	}

@@ -76,7 +76,8 @@ func (s *site) groupDeclared(ctx context.Context) error {
 	t := rabbitmq.New(s.rabbitConfig())
 	err := t.Declare(ctx, transport.Source{Group: s.groupQueue(), Topics: []string{topic}})
 	s.removeQueue(s.groupQueue(), s.name)
-	if cerr := t.Close(); err == nil {
+	cerr := t.Close()
+	if err == nil {
 		err = cerr
 	}
 	return err

@@ -95,7 +95,8 @@ func (n *pulsarNode) open(ctx context.Context, s *site) (b logBroker, _ error) {
 			if err != nil {
 				return nil, nil, err
 			}
-			lines[i], ids[i] = line{headers: m.Properties(), body: m.Payload()}, m.ID()
+			lines[i] = line{headers: m.Properties(), body: m.Payload()}
+			ids[i] = m.ID()
 		}
 		return lines, func() error { return consumer.AckIDList(ids) }, nil
 	}

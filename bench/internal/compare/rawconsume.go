@@ -231,7 +231,11 @@ func (in *inbox) insertLines(ctx context.Context, list []line) ([][16]byte, erro
 		if err != nil {
 			return nil, err
 		}
-		rows[i], messages[i], headers[i], bodies[i], topics[i] = ids.New(), []byte(h["cap-msg-id"]), text, l.body, h["cap-msg-name"]
+		rows[i] = ids.New()
+		messages[i] = []byte(h["cap-msg-id"])
+		headers[i] = text
+		bodies[i] = l.body
+		topics[i] = h["cap-msg-name"]
 	}
 	tag, err := in.storer.Exec(ctx, `INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, owner, headers, body,
 			status, due_at, added_at, updated_at)

@@ -96,7 +96,8 @@ func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry 
 			for i, m := range all {
 				rates[i] = m.rate
 			}
-			e.Lowest, e.Highest = round(slices.Min(rates), 1), round(slices.Max(rates), 1)
+			e.Lowest = round(slices.Min(rates), 1)
+			e.Highest = round(slices.Max(rates), 1)
 		case e.P50 > 0:
 			e.RatioToRaw = ratio(func(m measure) float64 { return micros(m.p50) })
 			e.P99Ratio = ratio(func(m measure) float64 { return micros(m.p99) })

@@ -48,7 +48,9 @@ func equalConnections(o options) (rows []scenario) {
 			sc := scenario{stage: fmt.Sprintf("transactional handler, pool of %d", pool), storage: "postgres", transport: "rabbitmq " + o.queue, workers: pool - 1, baseline: riverTuned}
 			ours, theirs := pgxConsume(pool, sc.workers), riverTransaction(pool, true)
 			if slow {
-				sc.stage, ours, theirs = sc.stage+", slow commits", withSlowCommits(ours), withSlowCommits(theirs)
+				sc.stage += ", slow commits"
+				ours = withSlowCommits(ours)
+				theirs = withSlowCommits(theirs)
 				n = min(n, 500*pool)
 			}
 			sc.variants = []variant{{riverTuned, n, theirs}, {"gocap on pgx", n, ours}}

@@ -61,7 +61,8 @@ func waitingKeys(o options) []scenario {
 	return onRabbit(o, "waiting keys", 1, variant{"gocap", 100_000, workload(func(ctx context.Context, s *service) (measure, error) {
 		var scanning, attempts atomic.Int64
 		s.adjust = func(o *cap.Options) {
-			o.ImmediateRetries, o.FailedRetryInterval = -1, s.scaled(time.Second)
+			o.ImmediateRetries = -1
+			o.FailedRetryInterval = s.scaled(time.Second)
 			o.Storage = faultstore.Wrap(o.Storage, faultstore.Hooks{Heads: func(ctx context.Context, m faultstore.Member, q storage.HeadQuery) ([]storage.Head, error) {
 				defer func(begun time.Time) { scanning.Add(int64(time.Since(begun))) }(time.Now())
 				return m.Heads(ctx, q)

@@ -186,7 +186,9 @@ func (m *Memory) subscribe(topic, endpoint, owner string) string {
 }
 
 func (m *Memory) serveSNS(r *Request) *Response {
-	topic, action, result := r.Form.Get("TopicArn"), r.Form.Get("Action"), ""
+	topic := r.Form.Get("TopicArn")
+	action := r.Form.Get("Action")
+	result := ""
 	subscribers, exists := m.topics[topic]
 	if topic != "" && !exists {
 		return r.Refuse(http.StatusNotFound, "NotFound")
@@ -228,7 +230,8 @@ func (m *Memory) serveSNS(r *Request) *Response {
 func (m *Memory) serveSQS(r *Request, over bool) (*Response, error) {
 	name := cmp.Or(r.SQS.QueueName, path.Base(r.SQS.QueueURL))
 	if r.Action == "sqs:CreateQueue" && m.queues[name] == nil {
-		r.SQS.Attributes["QueueArn"], r.SQS.Attributes["CreatedTimestamp"] = arnOf("sqs", name), m.nextID()
+		r.SQS.Attributes["QueueArn"] = arnOf("sqs", name)
+		r.SQS.Attributes["CreatedTimestamp"] = m.nextID()
 		m.queues[name] = &memoryQueue{attributes: r.SQS.Attributes, tags: map[string]string{}}
 	}
 	q, out := m.queues[name], map[string]any{}

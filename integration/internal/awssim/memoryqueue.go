@@ -49,7 +49,9 @@ func (q *memoryQueue) receive(r *Request, receipt string) (got []*message) {
 	if len(got) == 0 {
 		for _, m := range q.messages {
 			if !blocked[m.group] && len(got) < r.SQS.MaxNumberOfMessages {
-				m.ReceiptHandle, m.attempt, got = m.ID+"-"+receipt, attempt, append(got, m)
+				m.ReceiptHandle = m.ID + "-" + receipt
+				m.attempt = attempt
+				got = append(got, m)
 			}
 		}
 	}

@@ -61,7 +61,8 @@ func Int(tb testing.TB, db *gorm.DB, query string, args ...any) int {
 // SameElements checks that got and want are equal apart from their order.
 func SameElements(tb testing.TB, got, want []string) {
 	tb.Helper()
-	got, want = slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))
+	got = slices.Sorted(slices.Values(got))
+	want = slices.Sorted(slices.Values(want))
 	i := 0
 	for i < min(len(got), len(want)) && got[i] == want[i] {
 		i++

@@ -171,7 +171,8 @@ func NewMariaDB(tb testing.TB) *mysqldriver.Config {
 	admin("CREATE DATABASE " + name)
 	tb.Cleanup(func() { admin("DROP DATABASE " + name) })
 	database := cfg.Clone()
-	database.DBName, database.Timeout = name, time.Minute // the default of 5 s is too short on a busy machine
+	database.DBName = name
+	database.Timeout = time.Minute // the default of 5 s is too short on a busy machine
 	return database
 }
 

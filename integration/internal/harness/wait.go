@@ -29,7 +29,8 @@ func WaitIdle(tb testing.TB, db *gorm.DB) {
 	for asked := time.Now(); Int(tb, db, PendingRowsSQL) > 0; {
 		<-tick.C
 		if now := Int(tb, db, final); now > done {
-			done, b = now, testwait.NewBudget(testwait.Timeout)
+			done = now
+			b = testwait.NewBudget(testwait.Timeout)
 		}
 		if time.Since(asked) > 500*time.Millisecond {
 			b.Exclude(commitTime(db))

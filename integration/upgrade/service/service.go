@@ -230,7 +230,8 @@ func (s *service) publish(ctx context.Context, tx cap.Tx, events []Event) error 
 	for _, e := range events {
 		topic, opts := "plain.event", []cap.PublishOption{cap.WithHeader("name", e.Name)}
 		if e.Key != "" {
-			topic, opts = "keyed", append(opts, cap.WithKey(e.Key))
+			topic = "keyed"
+			opts = append(opts, cap.WithKey(e.Key))
 		}
 		for name, value := range e.Headers {
 			opts = append(opts, cap.WithHeader(name, value))

@@ -48,11 +48,13 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 	if err := transport.CheckTopic(r.name); err != nil {
 		return m, err
 	}
-	m.row, m.note = r.id, rec.ID.String()
+	m.row = r.id
+	m.note = rec.ID.String()
 	// CAP stores a delayed message as Scheduled, and changes that only after the commit.
 	if due, err := time.Parse(sentTimeLayout, headers[transport.HeaderSentTime]); err == nil &&
 		box == storage.Outbox && r.state == "Scheduled" && headers[headerDelay] != "" {
-		r.state, r.expires = "Delayed", due.Format(time.DateTime)
+		r.state = "Delayed"
+		r.expires = due.Format(time.DateTime)
 	}
 	switch m.state = storage.StateScheduled; {
 	case r.state == "Succeeded":
@@ -76,13 +78,15 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 		m.recs = []*storage.Record{&rec}
 		return m, nil
 	}
-	rec.Group, rec.Key = strings.TrimSuffix(r.group, "."+rec.Version), ids.Short(headers[transport.HeaderKey])
+	rec.Group = strings.TrimSuffix(r.group, "."+rec.Version)
+	rec.Key = ids.Short(headers[transport.HeaderKey])
 	if rec.Group == "" {
 		return m, errors.New("it has no group")
 	}
 	for _, name := range c.subscribers(rec.Group, rec.Topic) {
 		own := rec
-		own.Subscriber, own.ID = name, ids.Derived(rec.ID.String(), name)
+		own.Subscriber = name
+		own.ID = ids.Derived(rec.ID.String(), name)
 		if m.state == storage.StateSucceeded {
 			headers[wire.HeaderImportedMark] = own.ID.String()
 			own.Headers = wire.EncodeHeaders(headers)

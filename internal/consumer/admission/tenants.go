@@ -63,9 +63,9 @@ func (t TenantTurn) Choose(page storage.TenantPage, after string, maxBytes int) 
 		for _, r := range group[:max(0, min(len(group), depth-t.Waiting[after]))] {
 			if maxBytes >= 0 {
 				rows = append(rows, r)
-				maxBytes = maxBytes - r.Bytes
-				forAny = forAny - 1
-				forStartable = forStartable - 1
+				maxBytes -= r.Bytes
+				forAny--
+				forStartable--
 			}
 		}
 	}

@@ -73,7 +73,9 @@ func JoinBatch[T any](ctx context.Context, fn BatchFunc[T], v T) error {
 		if !ok {
 			batch = &typedBatch[T]{fn: fn, values: make([]T, 0, len(a.members))}
 		}
-		batch.values, a.batch.handler, a.batch.joined = append(batch.values, v), batch, append(a.batch.joined, m)
+		batch.values = append(batch.values, v)
+		a.batch.handler = batch
+		a.batch.joined = append(a.batch.joined, m)
 		m.ctx = ctx
 		m.fromNext = errGoexit
 		m.joined.Store(true)

@@ -133,7 +133,9 @@ func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
 // An attempt that only repeats middleware calls no handler. It needs no permit, and starts even
 // during a pause or a shutdown, because releasing its rows would repeat the handler's effects.
 func (j *job) start(next, work context.Context, tasks []*task) *attempt {
-	rt, executor, lease := j.rt, j.rt.cfg.Executor, tasks[0].Lease
+	rt := j.rt
+	executor := j.rt.cfg.Executor
+	lease := tasks[0].Lease
 	if slices.ContainsFunc(tasks, func(t *task) bool { return t.handled }) && work.Err() == nil && !lease.Over() {
 		return j.newAttempt(next, work, tasks, rt.subscription.ContinueRun(tasks[0].Row), true)
 	}

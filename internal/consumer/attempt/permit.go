@@ -32,7 +32,8 @@ func (rt *Runner) Acquire(next, work context.Context, lease *engine.Lease) *Perm
 		if p.granted = part != nil; !p.granted {
 			break
 		}
-		p.ctx, p.parts = part.Context(), append(p.parts, part)
+		p.ctx = part.Context()
+		p.parts = append(p.parts, part)
 	}
 	return p
 }

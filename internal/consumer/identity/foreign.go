@@ -61,7 +61,8 @@ func (r *Resolver) mapForeign(m *transport.Message) (identity transport.Identity
 		}
 		if err != nil {
 			_, err = safeerr.Error(err)
-			identity, err = transport.Identity{}, fmt.Errorf("hook Options.MapForeign: %w", clip.Error(err))
+			identity = transport.Identity{}
+			err = fmt.Errorf("hook Options.MapForeign: %w", clip.Error(err))
 		}
 	}()
 	if identity, err = r.MapForeign(m.Clone()); err == nil && identity.Topic != "" {

@@ -21,7 +21,8 @@ func Message(rec *storage.Record) *transport.Message {
 func DecodeMessage(rec *storage.Record) (*transport.Message, error) {
 	h, err := wire.DecodeHeaders(rec.Headers)
 	if err != nil {
-		h, err = map[string]string{}, fmt.Errorf("stored headers cannot be read: %w", err)
+		h = map[string]string{}
+		err = fmt.Errorf("stored headers cannot be read: %w", err)
 	}
 	delete(h, wire.HeaderForPeer)
 	return &transport.Message{ID: rec.MessageID, Topic: rec.Topic, Headers: h, Body: bytes.Clone(rec.Body)}, err

@@ -21,7 +21,8 @@ func Error(err error) (whole bool, safe error) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			whole, safe = false, fmt.Errorf("an error of type %T, whose methods panic: %v", err, p)
+			whole = false
+			safe = fmt.Errorf("an error of type %T, whose methods panic: %v", err, p)
 		}
 	}()
 	_ = err.Error()

@@ -68,7 +68,8 @@ func Parse(body []byte) (h Header, err error) {
 		if len(rest) < end {
 			return Header{}, ErrDamaged
 		}
-		*field, rest = string(rest[2:end]), rest[end:]
+		*field = string(rest[2:end])
+		rest = rest[end:]
 	}
 	return h, nil
 }

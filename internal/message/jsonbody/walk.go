@@ -48,7 +48,7 @@ func Explain(body []byte, t reflect.Type) (problem string) {
 			var text string
 			err = json.Unmarshal(raw, &text)
 			raw = []byte(text)
-			expected = expected + ", inside a string"
+			expected += ", inside a string"
 		}
 		if err = errors.Join(err, json.Unmarshal(raw, reflect.New(f.Type).Interface())); err != nil {
 			problem = Problem(w.path, expected)

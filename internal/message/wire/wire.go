@@ -136,8 +136,11 @@ var byteClasses = func() (classes [256]byteClass) { //nolint:gochecknoglobals //
 	for c := ' '; c < 0x7f; c++ {
 		classes[c] = alwaysPlain
 	}
-	classes['"'], classes['\\'] = special, special
-	classes['<'], classes['>'], classes['&'] = htmlPlain, htmlPlain, htmlPlain
+	classes['"'] = special
+	classes['\\'] = special
+	classes['<'] = htmlPlain
+	classes['>'] = htmlPlain
+	classes['&'] = htmlPlain
 	return classes
 }()
 

@@ -50,7 +50,8 @@ func Correct(ctx context.Context, store storage.Storage, version string, backlog
 	}
 	for i, w := range backlogs {
 		if running := byGroup[w.Group]; len(running) > 0 {
-			backlogs[i].Overdue, busy = min(w.Overdue, lateness(ctx, op, version, w, running, paused)), append(busy, w.Group)
+			backlogs[i].Overdue = min(w.Overdue, lateness(ctx, op, version, w, running, paused))
+			busy = append(busy, w.Group)
 		}
 	}
 	return busy

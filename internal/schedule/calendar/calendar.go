@@ -60,7 +60,8 @@ func parseCron(expression string) (*cron.SpecSchedule, error) {
 	if !ok {
 		return nil, errors.New("it names no time of day; use Every for an interval")
 	}
-	spec.Location, spec.MaxSearchYears = time.UTC, 50 // the fifth Monday of February can be 40 years away
+	spec.Location = time.UTC
+	spec.MaxSearchYears = 50 // the fifth Monday of February can be 40 years away
 	if spec.Next(time.Unix(0, 0)).IsZero() {
 		return nil, errors.New("no date matches it")
 	}

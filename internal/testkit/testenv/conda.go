@@ -16,7 +16,8 @@ const postgresSpec = "postgresql=18.6"
 func condaPrefix(spec string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if spec == postgresSpec && os.Geteuid() == 0 {
-		cache, err = "/var/cache", nil // PostgreSQL runs as another user, who cannot read root's folder
+		cache = "/var/cache" // PostgreSQL runs as another user, who cannot read root's folder
+		err = nil
 	}
 	return filepath.Join(cache, "gocap-conda", strings.ReplaceAll(spec, "=", "-")), err
 }

@@ -78,7 +78,8 @@ func (c *container) compose(args ...string) error {
 func (c *container) command(args ...string) *exec.Cmd {
 	all := append([]string{"compose", "--project-name", c.project, "--file", "-"}, args...)
 	cmd := exec.Command("docker", all...) //nolint:gosec // ours
-	cmd.Env, cmd.Stdin = c.env, strings.NewReader(composeFile)
+	cmd.Env = c.env
+	cmd.Stdin = strings.NewReader(composeFile)
 	return cmd
 }
 

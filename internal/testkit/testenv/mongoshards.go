@@ -37,7 +37,8 @@ func StartMongoDBShardedCluster(tb testing.TB) *ShardedCluster {
 	var routers, members []string
 	for range 2 {
 		router := startMongoNode(tb, mongoRouter(), own{target: "config/" + config.Addr})
-		c.Routers, routers = append(c.Routers, router), append(routers, router.Addr)
+		c.Routers = append(c.Routers, router)
+		routers = append(routers, router.Addr)
 	}
 	c.URL = "mongodb://" + strings.Join(routers, ",") + "/?directConnection=false"
 	for _, m := range c.Replicated.Members {

@@ -188,7 +188,8 @@ func prepare(dir, user string, args ...string) error {
 		return nil
 	}
 	cmd := exec.Command(args[0], args[1:]...) //nolint:gosec // a server program that was looked for
-	cmd.Dir, cmd.Env = dir, environment(dir)
+	cmd.Dir = dir
+	cmd.Env = environment(dir)
 	if err := ownGroup(cmd, user); err != nil {
 		return err
 	}

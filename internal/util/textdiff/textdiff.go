@@ -41,8 +41,8 @@ func Diff(from, to string) []Part {
 				*s = step{removing, removing.x + 1, removing.y}
 			}
 			for s.x < len(a) && s.y < len(b) && a[s.x] == b[s.y] {
-				s.x = s.x + 1
-				s.y = s.y + 1
+				s.x++
+				s.y++
 			}
 			if s.x == len(a) && s.y == len(b) {
 				return s.parts(a, b)
@@ -59,8 +59,9 @@ func (s *step) parts(a, b []string) []Part {
 		return []Part{{Same: strings.Join(a[:s.x], "")}}
 	}
 	parts, same := p.parts(a, b), a[p.x:s.x]
-	if last := &parts[len(parts)-1]; s.x-s.y > p.x-p.y {
-		last.Removed = last.Removed + a[p.x]
+	last := &parts[len(parts)-1]
+	if s.x-s.y > p.x-p.y {
+		last.Removed += a[p.x]
 		same = same[1:]
 	} else {
 		last.Added += b[p.y]

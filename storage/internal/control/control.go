@@ -53,7 +53,8 @@ func FirstInFlight(rows []*storage.Row) (firsts []*storage.Row) {
 	bySeq := func(a, b *storage.Row) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) }
 	for _, r := range slices.SortedFunc(slices.Values(rows), bySeq) {
 		if key := [4]string{r.Version, r.Group, r.Subscriber, r.Key}; r.Key != "" && r.MayBeInFlight() && !seen[key] {
-			seen[key], firsts = true, append(firsts, r)
+			seen[key] = true
+			firsts = append(firsts, r)
 		}
 	}
 	return firsts

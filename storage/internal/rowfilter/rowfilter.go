@@ -22,7 +22,8 @@ func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
 	message := ids.Short(f.MessageID)
 	id := r.MessageID
 	if f.Box == storage.Outbox {
-		id, message = r.ID.String(), strings.ToLower(message)
+		id = r.ID.String()
+		message = strings.ToLower(message)
 	}
 	is := func(want, got string) bool { return want == "" || want == got }
 	return (len(f.IDs) == 0 || slices.Contains(f.IDs, r.ID)) &&

@@ -25,7 +25,9 @@ func PollTenants(ctx context.Context, m storage.Member, q storage.TenantQuery) (
 // TenantMigration checks a store before and after several others have added the index by tenant at once.
 func TenantMigration(t *testing.T, s *gormstore.Store) {
 	t.Helper()
-	ctx, m, q := t.Context(), Join(t, s, storage.Inbox), storage.TenantQuery{Tenants: 1, Depth: 9}
+	ctx := t.Context()
+	m := Join(t, s, storage.Inbox)
+	q := storage.TenantQuery{Tenants: 1, Depth: 9}
 	accept := func(id string) storage.ID {
 		rec := Incoming(id)
 		rec.Tenant = "a"
@@ -79,7 +81,8 @@ func TenantFlood(t *testing.T, s *gormstore.Store) (poll func() error) {
 	for i := range recs {
 		n := strconv.Itoa(i)
 		recs[i] = Incoming(n)
-		recs[i].Tenant, recs[i].Key = []string{"a", "b", "c", "d" + n}[i%4], []string{"", "long", n, ""}[i%4]
+		recs[i].Tenant = []string{"a", "b", "c", "d" + n}[i%4]
+		recs[i].Key = []string{"", "long", n, ""}[i%4]
 	}
 	_, err := m.Accept(t.Context(), recs...)
 	must(t, err)

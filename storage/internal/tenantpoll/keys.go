@@ -114,7 +114,8 @@ func (p *Poller) remember(s Selection, ranges []*KeyRange) {
 		p.cursors = map[tenantQueue]string{}
 	}
 	for _, r := range ranges {
-		if queue := (tenantQueue{s.Group, s.Subscriber, r.Tenant}); r.After == "" {
+		queue := tenantQueue{s.Group, s.Subscriber, r.Tenant}
+		if r.After == "" {
 			delete(p.cursors, queue)
 		} else {
 			p.cursors[queue] = r.After

@@ -93,7 +93,8 @@ func Headers(m *transport.Message) map[string]string {
 	}
 	headers := make(map[string]string, len(m.Headers)+2)
 	maps.Copy(headers, m.Headers)
-	headers[transport.HeaderID], headers[transport.HeaderTopic] = m.ID, m.Topic
+	headers[transport.HeaderID] = m.ID
+	headers[transport.HeaderTopic] = m.Topic
 	return headers
 }
 

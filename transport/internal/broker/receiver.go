@@ -173,7 +173,8 @@ func (r Receiver[R]) postpone(ctx context.Context, entries []*entry[R], undecide
 	waiting := map[string]bool{}
 	for _, e := range entries {
 		if key := r.Key(e.record); waiting[key] || undecided(e) {
-			waiting[key], records = true, append(records, e.record)
+			waiting[key] = true
+			records = append(records, e.record)
 		} else {
 			rest = append(rest, e)
 		}

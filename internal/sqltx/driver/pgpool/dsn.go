@@ -82,7 +82,8 @@ func (c Config) Reload(conn *pgx.ConnConfig) {
 // tls.Config. It reloads that certificate itself.
 func reloadRoots(conn, now *tls.Config) {
 	if conn != nil && now != nil && now.RootCAs != nil && now.InsecureSkipVerify == conn.InsecureSkipVerify {
-		conn.RootCAs, conn.VerifyPeerCertificate = now.RootCAs, now.VerifyPeerCertificate // verify-ca has the roots in that function
+		conn.RootCAs = now.RootCAs
+		conn.VerifyPeerCertificate = now.VerifyPeerCertificate // verify-ca has the roots in that function
 
 		conn.SessionTicketsDisabled = true // a resumed session would skip it
 	}

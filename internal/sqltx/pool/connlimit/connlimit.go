@@ -123,7 +123,7 @@ func (l *Limiter) grow(urgent bool) bool {
 	if !urgent && time.Since(l.grown) < growAfter {
 		return false
 	}
-	l.extra = l.extra + 1
+	l.extra++
 	l.grown = time.Now()
 	return true
 }
@@ -142,7 +142,7 @@ func (l *Limiter) addWait(d time.Duration) {
 	l.waited = max(0, l.waited-now.Sub(l.summed)/toleratedShare) + d
 	l.summed = now
 	if l.waited >= growAfter {
-		l.extra = l.extra + 1
+		l.extra++
 		l.grown = now
 		l.waited = 0
 		l.free <- struct{}{}

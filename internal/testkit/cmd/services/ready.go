@@ -57,7 +57,8 @@ func (r *readier) provide(ctx context.Context, kinds []testenv.Kind) error {
 				return err // the user means these programs and no others
 			}
 			if k.Conda == "" {
-				missing[k.Name], packages = err, append(packages, k.Package)
+				missing[k.Name] = err
+				packages = append(packages, k.Package)
 			} else if conda := r.machine.conda(ctx, k); conda != nil {
 				logf("%s cannot be installed from conda-forge: %v", k.Name, conda)
 				missing[k.Name] = err

@@ -173,7 +173,9 @@ func ScanHead(rows *sql.Rows, more ...any) (h Head, err error) {
 	var wait int64
 	err = rows.Scan(append([]any{&h.Seq, &key, &id, &owner, &h.Living, &h.Due, &wait, &h.Bytes}, more...)...)
 	copy(h.ID[:], id)
-	h.Key, h.Owner, h.DueIn = string(key), owner.Int64, Micros(wait)
+	h.Key = string(key)
+	h.Owner = owner.Int64
+	h.DueIn = Micros(wait)
 	return h, err
 }
 

@@ -128,7 +128,9 @@ func (s ScheduleSQL) TimerMessage(name string) Query {
 
 // Save implements storage.ScheduleStore.SaveSchedule.
 func (s ScheduleSQL) Save(r storage.ScheduleRecord, previous int64) Query {
-	revision, expires, content := s.guarded(s.Add(r.Revision, "bigint")), s.Add(r.Expires.UnixMicro(), "bigint"), s.Add(r.Content, "bytea")
+	revision := s.guarded(s.Add(r.Revision, "bigint"))
+	expires := s.Add(r.Expires.UnixMicro(), "bigint")
+	content := s.Add(r.Content, "bytea")
 	kind := ScheduleRow
 	if r.Archived {
 		kind = ArchiveRow

@@ -29,8 +29,14 @@ func NewTables(quote, prefix string, schemaOf func(table string) string, located
 		pairs = append(pairs, "{schema}"+quote+"{prefix}"+table, strings.TrimSuffix(t.Of(table), quote))
 	}
 	t.placeholders = strings.NewReplacer(append(pairs, "{prefix}", prefix)...)
-	t.Published, t.Received, t.Instances, t.Locks = t.Of("published"), t.Of("received"), t.Of("instances"), t.Of("lock")
-	t.Migrations, t.Chunks, t.Metadata, t.Sagas = t.Of("migrations"), t.Of("chunks"), t.Of("bus_metadata"), t.Of("sagas")
+	t.Published = t.Of("published")
+	t.Received = t.Of("received")
+	t.Instances = t.Of("instances")
+	t.Locks = t.Of("lock")
+	t.Migrations = t.Of("migrations")
+	t.Chunks = t.Of("chunks")
+	t.Metadata = t.Of("bus_metadata")
+	t.Sagas = t.Of("sagas")
 	t.Schedules = t.Of("schedules")
 	return t
 }

@@ -269,7 +269,8 @@ func (d *mysql) inQueues(b storage.Box, queues []dialect.KeyedQueue) (string, []
 	var args []any
 	for _, l := range queues {
 		where, largs := d.keyQueue(b, l.Version, l.Group, l.Subscriber)
-		list, args = append(list, "("+where+" AND open_key >= '')"), append(args, largs...)
+		list = append(list, "("+where+" AND open_key >= '')")
+		args = append(args, largs...)
 	}
 	return "(" + strings.Join(list, " OR ") + ")", args
 }

@@ -131,7 +131,8 @@ func (d *mysql) Subscribers(ctx context.Context, db dialect.Querier, version, gr
 	for {
 		args := []any{[]byte(version), owner, []byte(group)}
 		if last != nil {
-			behind, args = " AND subscriber > ?", append(args, last)
+			behind = " AND subscriber > ?"
+			args = append(args, last)
 		}
 		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.Query{Text: "SELECT subscriber FROM " + d.Tables().Received + mysqlByDue +
 			" WHERE version = ? AND free_owner = ? AND group_name = ?" + behind + " ORDER BY subscriber LIMIT 1", Args: args})
@@ -171,7 +172,8 @@ func (d *mysql) FindOrphans(
 				where = "version = ? AND free_owner = ? AND group_name = ?"
 				args = args[:3]
 			default:
-				where, args = where+" AND due_at <= "+mysqlNow+" - ?", append(args, dialect.StaleMicros(q))
+				where += " AND due_at <= " + mysqlNow + " - ?"
+				args = append(args, dialect.StaleMicros(q))
 			}
 			u.add("SELECT ?, ? FROM "+d.table(b)+mysqlByDue+" WHERE "+where+" LIMIT 1",
 				append([]any{p.Lane, p.Owner}, args...)...)

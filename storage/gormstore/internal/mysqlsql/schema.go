@@ -153,7 +153,8 @@ func (d *mysql) HasMigrationTable() dialect.Query {
 	name := d.prefix + "migrations"
 	schema, args := "DATABASE()", []any{name, []byte(name)}
 	if d.database() != "" {
-		schema, args = "?", []any{d.database(), name, []byte(name)}
+		schema = "?"
+		args = []any{d.database(), name, []byte(name)}
 	}
 	return dialect.Query{Text: "SELECT count(*) FROM information_schema.tables WHERE table_schema = " + schema +
 		" AND table_name = ? AND (@@lower_case_table_names > 0 OR CAST(table_name AS BINARY) = ?)", Args: args}
@@ -203,7 +204,8 @@ func (d *mysql) catalog(tables []string, selection, rest string) dialect.Query {
 	for _, t := range tables {
 		in, args := "DATABASE()", []any{t, d.prefix + t}
 		if d.database() != "" {
-			in, args = "?", append(args, d.database())
+			in = "?"
+			args = append(args, d.database())
 		}
 		u.add("SELECT ?, "+selection+" WHERE table_name = ? AND table_schema = "+in+rest, args...)
 	}

@@ -30,8 +30,8 @@ func (d *mysql) insertOutbox(recs []*storage.Record, seq int64) dialect.Query {
 		more = ",?"
 	}
 	if seq != 0 {
-		columns = columns + ", seq"
-		more = more + ",?"
+		columns += ", seq"
+		more += ",?"
 	}
 	sb.WriteString("INSERT INTO " + d.Tables().Published + " (added_at, updated_at, status, id, version, name, owner, headers, body, size, due_at" + columns + ") VALUES ")
 	args := make([]any, 0, 10*len(recs))
@@ -230,7 +230,8 @@ const mysqlTouch = "updated_at = IF(status = 3, updated_at + 1, " + mysqlNow + "
 func (d *mysql) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t dialect.Takeover) error {
 	args, owner := dialect.Args(t.Seqs), "owner IS NULL"
 	if t.From != 0 {
-		owner, args = "owner = ?", append(args, t.From)
+		owner = "owner = ?"
+		args = append(args, t.From)
 	}
 	due := "due_at IS NOT NULL"
 	if t.MustBeDue {

@@ -29,7 +29,8 @@ type packedColumn struct {
 
 // array binds the text form of an array, which every driver can send.
 func (c *columnArgs[Row]) array(name, text, typ string) string {
-	c.names, c.arrays = append(c.names, name), append(c.arrays, c.add(text, typ+"[]"))
+	c.names = append(c.names, name)
+	c.arrays = append(c.arrays, c.add(text, typ+"[]"))
 	return name
 }
 

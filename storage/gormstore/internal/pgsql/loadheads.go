@@ -37,7 +37,8 @@ func (d *postgres) LoadHeads(ctx context.Context, db dialect.Querier, l dialect.
 		}
 		rec, _, err := s.unpack(s.fields)
 		if rec != nil {
-			rec.Headers, rec.Body = dialect.NotNull(bytes.Clone(s.headers)), dialect.NotNull(bytes.Clone(s.body))
+			rec.Headers = dialect.NotNull(bytes.Clone(s.headers))
+			rec.Body = dialect.NotNull(bytes.Clone(s.body))
 			recs = append(recs, rec)
 		}
 		return err
@@ -71,8 +72,10 @@ func (a *pgArgs) headQueues(l dialect.HeadLoad) (table, where string) {
 			}
 			encoded = hex.AppendEncode(encoded, []byte(key))
 		}
-		groups, subscribers = append(groups, q.Group), append(subscribers, q.Subscriber)
-		keys, limits = append(keys, string(encoded[1:])), append(limits, int64(limit))
+		groups = append(groups, q.Group)
+		subscribers = append(subscribers, q.Subscriber)
+		keys = append(keys, string(encoded[1:]))
+		limits = append(limits, int64(limit))
 	}
 	texts := func(list []string) string { return `(SELECT ` + a.add(pgArray(list), "text[]") + `), ` }
 	table = `unnest(` + texts(groups) + texts(subscribers) + texts(keys) + `(SELECT ` + a.add(pgNumbers(limits), "bigint[]") + `)) WITH ORDINALITY AS l(g, s, k, n, i)`
@@ -103,7 +106,8 @@ func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 	}
 	plan, limit := d.cached, strconv.Itoa(cachedDepth)
 	if depth > cachedDepth {
-		plan, limit = d.replanned, a.add(depth, "bigint")
+		plan = d.replanned
+		limit = a.add(depth, "bigint")
 	}
 	queues, where := a.headQueues(l)
 	keys := `SELECT decode(unnest(string_to_array(l.k, ',')), 'hex') AS k`

@@ -81,7 +81,9 @@ func (s *recordScanner) unpack(packed []byte) (*storage.Record, time.Duration, e
 		Age:      max(dialect.Micros(integer(f[11])-integer(f[10])), 0), Final: f[12] != nil, Key: string(f[13]),
 	}
 	if len(f) == inboxFields {
-		rec.Group, rec.Subscriber, rec.MessageID = reuse(&s.last.Group, f[14]), reuse(&s.last.Subscriber, f[15]), string(f[16])
+		rec.Group = reuse(&s.last.Group, f[14])
+		rec.Subscriber = reuse(&s.last.Subscriber, f[15])
+		rec.MessageID = string(f[16])
 		rec.Rescheduled = integer(f[9]) > integer(f[10])
 	}
 	return rec, 0, nil

@@ -79,8 +79,8 @@ func (d *postgres) drawSeq(ctx context.Context, db dialect.Pool, b storage.Box) 
 	defer tx.Rollback() //nolint:errcheck // the row is never committed
 	columns, values := `id, added_at, updated_at, status, version, name, headers, body`, `gen_random_uuid(), now(), now(), 0, '', '', '', ''`
 	if b == storage.Inbox {
-		columns = columns + `, group_name, subscriber, message_id`
-		values = values + `, '', '', uuid_send(gen_random_uuid())`
+		columns += `, group_name, subscriber, message_id`
+		values += `, '', '', uuid_send(gen_random_uuid())`
 	}
 	next, err := dialect.ReadAll[int64](ctx, tx, d.replanned(`WITH drawn AS (INSERT INTO `+d.table(b)+` (`+columns+`) VALUES (`+values+
 		`) ON CONFLICT (seq) DO NOTHING RETURNING seq) SELECT coalesce(max(seq), 0) FROM drawn`, pgArgs{}))

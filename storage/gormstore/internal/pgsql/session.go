@@ -26,7 +26,9 @@ func (d *postgres) Locate(ctx context.Context, db dialect.Querier) error {
 	if d.schema != "" {
 		return nil
 	}
-	names, was, oids := dialect.TableNames(), d.Tables(), maps.Clone(*d.oids.Load())
+	names := dialect.TableNames()
+	was := d.Tables()
+	oids := maps.Clone(*d.oids.Load())
 	var a pgArgs
 	name := a.add(d.prefix, "text") + ` || t.name`
 	schemas := make(map[string]string)

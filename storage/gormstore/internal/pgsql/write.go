@@ -46,7 +46,8 @@ func (d *postgres) insertOne(r *storage.Record) dialect.Query {
 	a := pgArgs{append(make([]any, 0, 8), r.ID.String(), r.Version, r.Topic, dialect.NullableOwner(r.Owner), dialect.NotNull(r.Headers), dialect.NotNull(r.Body))}
 	columns, values := `id, version, name, owner, headers, body`, `$1::uuid, $2::text, $3::text, $4::bigint, $5::bytea, $6::bytea`
 	if r.Key != "" {
-		columns, values = columns+`, ordering_key`, values+`, `+a.add(dialect.NullableKey(r.Key), "bytea")
+		columns += `, ordering_key`
+		values += `, ` + a.add(dialect.NullableKey(r.Key), "bytea")
 	}
 	start := `0, ` + pgClock
 	switch status, due, wait := dialect.InitialState(r); {
@@ -82,7 +83,8 @@ func (d *postgres) insertMany(recs []*storage.Record, given []storage.ID) dialec
 	})
 	keyColumn, key := ``, ``
 	if dialect.HasKeys(recs) {
-		keyColumn, key = `, ordering_key`, `, nullif(`+c.bytes("okey", func(r row) []byte { return []byte(r.Key) })+`, ''::bytea)`
+		keyColumn = `, ordering_key`
+		key = `, nullif(` + c.bytes("okey", func(r row) []byte { return []byte(r.Key) }) + `, ''::bytea)`
 	}
 	values := []string{
 		c.ids(func(r row) storage.ID { return r.ID }),
@@ -130,7 +132,8 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 	}
 	tenant := ``
 	if dialect.HasTenants(rows) {
-		tenant, values = `, tenant_digest`, append(values, `nullif(`+c.bytes("tenant", func(r row) []byte { return []byte(r.RowTenant) })+`, ''::bytea)`)
+		tenant = `, tenant_digest`
+		values = append(values, `nullif(`+c.bytes("tenant", func(r row) []byte { return []byte(r.RowTenant) })+`, ''::bytea)`)
 	}
 	insert := `INSERT INTO ` + d.Tables().Received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
 		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key` + tenant + `) SELECT ` + strings.Join(values, ", ") + c.from() +

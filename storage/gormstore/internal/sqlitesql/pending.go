@@ -15,7 +15,8 @@ func (d *sqlite) Pending(ctx context.Context, db dialect.Querier, at dialect.Sco
 	table := d.table(at.Box)
 	list := func(name string, queues []storage.Lane) {
 		text, largs := sqliteQueues(name, queues)
-		tables, args = append(tables, text), append(args, largs...)
+		tables = append(tables, text)
+		args = append(args, largs...)
 	}
 	see := func(kind int, value, from string) {
 		parts = append(parts, `SELECT `+strconv.Itoa(kind)+`, `+value+`, 0, 0, 0 FROM `+from)

@@ -166,7 +166,8 @@ func (d *sqlite) Candidates(b storage.Box, version string, q storage.Query, ps [
 		if p.Owner == 0 {
 			where += ` AND owner IS NULL`
 		} else {
-			where, wargs = where+` AND owner = ?`, append(wargs, p.Owner)
+			where += ` AND owner = ?`
+			wargs = append(wargs, p.Owner)
 		}
 		sb.WriteString(`SELECT ?, seq, coalesce(owner, 0), due_at, size FROM (`)
 		args = d.walk(&sb, append(args, p.Lane), b, walk{

@@ -46,7 +46,9 @@ func (d *sqlite) AddTenants(ctx context.Context, db dialect.Pool, inspect dialec
 //
 // CREATE INDEX would scan the table, and block writers meanwhile.
 func (d *sqlite) addWithEmptyIndex(ctx context.Context, tx dialect.Conn) error {
-	ddl, inbox, empty := d.TenantDDL(), d.Expand(`{prefix}received`), d.Expand(`"{prefix}received_empty"`)
+	ddl := d.TenantDDL()
+	inbox := d.Expand(`{prefix}received`)
+	empty := d.Expand(`"{prefix}received_empty"`)
 	err := execAll(ctx, tx, ddl.Column, `CREATE TABLE `+empty+` (x)`, `CREATE INDEX "`+ddl.IndexName+`" ON `+empty+` (x)`, `PRAGMA writable_schema = ON`)
 	if err == nil {
 		_, err = tx.ExecContext(ctx, `UPDATE sqlite_master SET sql = ?, tbl_name = (SELECT name FROM sqlite_master WHERE type = 'table' AND name = ? COLLATE NOCASE)`+

@@ -12,7 +12,10 @@ import (
 // the time of a batch.
 
 func (d *sqlite) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) dialect.Query {
-	skip, withKey, key, tuple := false, dialect.HasKeys(recs), ``, `(?,?,?,?,?,?,?,?,?)`
+	skip := false
+	withKey := dialect.HasKeys(recs)
+	key := ``
+	tuple := `(?,?,?,?,?,?,?,?,?)`
 	if withKey {
 		key = `, ordering_key`
 		tuple = `(?,?,?,?,?,?,?,?,?,?)`
