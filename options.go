@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"reflect"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"unicode"
 
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -345,9 +345,9 @@ func defaultGroup() string {
 func (o Options) Validate() error {
 	v := &validation{}
 	o = o.WithDefaults()
-	v.check(!isNil(o.Storage), "Storage", "is required, such as the one of sqlite.Open")
+	v.check(!nilcheck.IsNilPointer(o.Storage), "Storage", "is required, such as the one of sqlite.Open")
 	v.adapter("Storage", o.Storage)
-	v.check(o.Transport == nil || !isNil(o.Transport), "Transport", fmt.Sprintf("is a nil %T; leave it nil if the bus only publishes", o.Transport))
+	v.check(o.Transport == nil || !nilcheck.IsNilPointer(o.Transport), "Transport", fmt.Sprintf("is a nil %T; leave it nil if the bus only publishes", o.Transport))
 	v.adapter("Transport", o.Transport)
 	for i, s := range o.Subscriptions {
 		err := s.Validate()
@@ -378,7 +378,7 @@ func (o Options) checkKeeping(v *validation) {
 	v.count("FailedRetryCount", o.FailedRetryCount)
 	v.duration("FailedRetryInterval", o.FailedRetryInterval)
 	v.check(o.KeepOnlyIDsFor >= 0, "KeepOnlyIDsFor", fmt.Sprintf("%s is negative; 0 keeps whole rows for SucceedMessageExpiredAfter", o.KeepOnlyIDsFor))
-	if o.KeepOnlyIDsFor > 0 && !isNil(o.Storage) {
+	if o.KeepOnlyIDsFor > 0 && !nilcheck.IsNilPointer(o.Storage) {
 		_, can := storage.As[storage.Compactor](o.Storage)
 		v.check(can, "KeepOnlyIDsFor", fmt.Sprintf("%T is no storage.Compactor; if it wraps one, give it an Unwrap method", o.Storage))
 	}
@@ -477,14 +477,8 @@ func validHeaderName(s string) bool {
 
 // adapter asks an adapter for problems of its own configuration.
 func (v *validation) adapter(field string, a any) {
-	if x, ok := a.(interface{ Validate() error }); ok && !isNil(a) {
+	if x, ok := a.(interface{ Validate() error }); ok && !nilcheck.IsNilPointer(a) {
 		err := x.Validate()
 		v.check(err == nil, field, fmt.Sprint(err))
 	}
-}
-
-// isNil reports whether v is nil or a nil pointer in an interface.
-func isNil(v any) bool {
-	r := reflect.ValueOf(v)
-	return v == nil || r.Kind() == reflect.Pointer && r.IsNil()
 }

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/internal/schedule"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -49,7 +50,7 @@ type Schedule struct {
 
 // checkSchedules validates timers and schedules. cap.New checks their timing and their messages.
 func (o Options) checkSchedules(v *validation) {
-	if !isNil(o.Storage) {
+	if !nilcheck.IsNilPointer(o.Storage) {
 		_, err := schedule.Open(o.Storage)
 		v.check(err == nil || !o.Timers, "Timers", fmt.Sprint(err))
 		v.check(err == nil || len(o.Schedules) == 0, "Schedules", fmt.Sprint(err))

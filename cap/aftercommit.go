@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -31,7 +32,7 @@ func InTransaction(ctx context.Context) bool {
 		return b.hasTx(ctx)
 	}
 	tx := ctx.Value(txKey{})
-	return !isNil(tx) && tx != NoTx
+	return !nilcheck.IsNil(tx) && tx != NoTx
 }
 
 // AfterCommit calls f once the writes of ctx are visible to others: after the handler's success, or after the
@@ -84,14 +85,14 @@ func afterCommitOf(ctx context.Context, b *Bus) (*Bus, *handlercall.AfterCommit)
 		return own.bus, &own.afterCommit
 	}
 	given := ctx.Value(txKey{})
-	if isNil(given) && b.hasSession(ctx) {
+	if nilcheck.IsNil(given) && b.hasSession(ctx) {
 		given = ctx
 	}
 	if own, ok := ctx.Value(outerTxKey{}).(*ownTx); ok && own.bus.isPartOf(given, own.tx) {
 		return own.bus, &own.afterCommit
 	}
 	attempt := handlercall.AttemptOf(ctx)
-	if attempt != nil && (isNil(given) || b.isPartOf(given, begunInboxTx(ctx))) {
+	if attempt != nil && (nilcheck.IsNil(given) || b.isPartOf(given, begunInboxTx(ctx))) {
 		return b, attempt.AfterCommit(ctx)
 	}
 	return nil, nil
@@ -107,7 +108,7 @@ func begunInboxTx(ctx context.Context) storage.Tx {
 
 // isPartOf reports whether given is tx or a savepoint in it. Either may be nil.
 func (b *Bus) isPartOf(given Tx, tx storage.Tx) bool {
-	if tx == nil || isNil(given) {
+	if tx == nil || nilcheck.IsNil(given) {
 		return false
 	}
 	if equal(given, tx.Value()) {

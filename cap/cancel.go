@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )
@@ -82,7 +83,7 @@ func (b *Bus) openTx(ctx context.Context) (Tx, error) {
 	if own, ok := ctx.Value(ownTxKey{}).(*ownTx); ok && !b.sameStorage(own.bus) { // it may be on another database
 		return nil, nil
 	}
-	if _, none := tx.(noTx); none || isNil(tx) && (ctx.Value(busKey{}) != b || !handlercall.InTx(ctx)) {
+	if _, none := tx.(noTx); none || nilcheck.IsNil(tx) && (ctx.Value(busKey{}) != b || !handlercall.InTx(ctx)) {
 		return nil, nil
 	}
 	return TxFromContext(ctx)

@@ -8,6 +8,7 @@ import (
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -33,7 +34,7 @@ func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 	switch {
 	case tx == NoTx:
 		state.Declined = true
-	case !isNil(tx):
+	case !nilcheck.IsNil(tx):
 		state = ctxtx.State{Tx: txForStatement, Escapes: ctxtx.From(ctx).Escapes, Given: true}
 	case handlercall.HasInbox(ctx):
 		state = ctxtx.State{Tx: txForStatement, Escapes: handlercall.InboxEscapes(ctx)}
@@ -49,7 +50,7 @@ func txForStatement(ctx context.Context) (any, error) { return TxFromContext(ten
 // succeeds. With gormstore it is a *gorm.DB, and with pgxstore a pgx.Tx. It returns ErrNoTx if there is neither,
 // as in a group with BrokerRetry.
 func TxFromContext(ctx context.Context) (Tx, error) {
-	if tx := ctx.Value(txKey{}); !isNil(tx) {
+	if tx := ctx.Value(txKey{}); !nilcheck.IsNil(tx) {
 		if _, none := tx.(noTx); !none && ctx.Value(ownTxKey{}) == nil && handlercall.InTx(ctx) { // middleware may have passed on a transaction that messages share
 			if err := handlercall.From(ctx).UseTx(); err != nil {
 				return nil, fmt.Errorf("cap: %w", err)

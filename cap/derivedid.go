@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -116,7 +117,7 @@ func (w *derivedWriter) Append(ctx context.Context, recs ...*storage.Record) err
 
 // appendDerived is appendWithTimers for records whose given ids are derived. It returns those that were stored before.
 func (b *Bus) appendDerived(ctx context.Context, w storage.Writer, tx Tx, recs []*storage.Record, timers []timer) (map[storage.ID]bool, error) {
-	if own, ok := w.(storage.Tx); ok && isNil(tx) {
+	if own, ok := w.(storage.Tx); ok && nilcheck.IsNil(tx) {
 		tx = own.Value()
 	}
 	derived := &derivedWriter{Writer: w, abort: b.aborter(ctx, tx), skipped: map[storage.ID]bool{}}

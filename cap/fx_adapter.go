@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/fx"
 
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -96,7 +97,7 @@ func closingProvider(fn reflect.Value, bound []reflect.Value) any {
 			args[i] = injected[n+1]
 		}
 		results := fn.Call(args)
-		if c, ok := results[0].Interface().(io.Closer); ok && !isNil(c) {
+		if c, ok := results[0].Interface().(io.Closer); ok && !nilcheck.IsNil(c) {
 			injected[0].Interface().(fx.Lifecycle).Append(fx.StopHook(c.Close))
 		}
 		return results

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )
@@ -215,7 +215,7 @@ func untilDue(rec *storage.Record) time.Duration {
 // write calls f in the transaction that tx stands for, and returns its writer. For NoTx it begins and
 // commits one, may call f several times, and returns nil. If f gets no tx, its writer is a storage.Tx.
 func (b *Bus) write(ctx context.Context, tx Tx, f func(w storage.Writer, tx Tx) error) (storage.Writer, error) {
-	if carried := ctx.Value(txKey{}); isNil(tx) && !isNil(carried) {
+	if carried := ctx.Value(txKey{}); nilcheck.IsNil(tx) && !nilcheck.IsNil(carried) {
 		tx = carried
 	}
 	if _, own := tx.(noTx); own {
@@ -250,7 +250,7 @@ func (b *Bus) writer(ctx context.Context, tx Tx) (storage.Writer, error) {
 	if w, ok := tx.(sagabatch.Writer); ok {
 		return w.Writer, nil
 	}
-	if !isNil(tx) {
+	if !nilcheck.IsNil(tx) {
 		return b.opts.Storage.Bind(tx)
 	}
 	if ctx.Value(busKey{}) == b {
@@ -264,18 +264,6 @@ func (b *Bus) writer(ctx context.Context, tx Tx) (storage.Writer, error) {
 		given = fmt.Sprintf("a nil %T", tx)
 	}
 	return nil, fmt.Errorf("%w: the transaction is %s, and the context carries none; give the transaction, or cap.NoTx to publish without one", ErrNoTx, given)
-}
-
-// isNil reports whether v is nil or a nil pointer in an interface.
-func isNil(v any) bool {
-	if v == nil {
-		return true
-	}
-	switch r := reflect.ValueOf(v); r.Kind() {
-	case reflect.Pointer, reflect.Interface, reflect.Func, reflect.Map, reflect.Chan, reflect.Slice:
-		return r.IsNil()
-	}
-	return false
 }
 
 // TxPublisher publishes in transactions of one type, so that the compiler checks

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/diag/clip"
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/schedule"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -106,7 +107,7 @@ func (b *Bus) appendWithTimers(ctx context.Context, w storage.Writer, tx Tx, rec
 	if len(timers) == 0 {
 		return false, w.Append(ctx, recs...)
 	}
-	if own, ok := w.(storage.Tx); ok && isNil(tx) {
+	if own, ok := w.(storage.Tx); ok && nilcheck.IsNil(tx) {
 		tx = own.Value()
 	}
 	names := make([]string, len(timers))

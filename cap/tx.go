@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -141,7 +142,7 @@ type txCarrier interface {
 
 // hasTx reports whether ctx has a transaction. An inbox transaction counts before it has begun.
 func (b *Bus) hasTx(ctx context.Context) bool {
-	if tx := ctx.Value(txKey{}); !isNil(tx) {
+	if tx := ctx.Value(txKey{}); !nilcheck.IsNil(tx) {
 		return tx != NoTx
 	}
 	return handlercall.InboxVeto(ctx) != nil || b.hasSession(ctx)
@@ -165,7 +166,7 @@ func (b *Bus) enterTx(ctx context.Context) (_ context.Context, tx Tx, abort func
 	case own != nil:
 		owner = own.bus
 		abort = own.veto.Set
-	case !isNil(ctx.Value(txKey{})):
+	case !nilcheck.IsNil(ctx.Value(txKey{})):
 	case b.hasSession(ctx): // it comes first, because a handler may have begun it
 		ctx = ContextWithTx(ctx, ctx)
 	case inbox != nil:

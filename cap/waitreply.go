@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/message/payload"
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -105,7 +106,7 @@ func (b *Bus) mayWait(ctx context.Context) error {
 }
 
 func (b *Bus) carriesTx(ctx context.Context) bool {
-	if tx := ctx.Value(txKey{}); !isNil(tx) && tx != NoTx {
+	if tx := ctx.Value(txKey{}); !nilcheck.IsNil(tx) && tx != NoTx {
 		return true
 	}
 	_, err := b.opts.Storage.Bind(ctx) // with MongoDB, the context is the transaction

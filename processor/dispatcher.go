@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/engine/unroutable"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -210,7 +211,7 @@ func (d *Dispatcher) onFreed(rs []*engine.Row) {
 	for _, r := range rs {
 		if r.Key != "" {
 			d.keyed.Add(-1)
-			signal(d.keyFree)
+			notify.Signal(d.keyFree)
 		}
 		d.bytes.Add(-engine.Size(r.Record))
 		d.topics[r.Topic]--
@@ -219,18 +220,11 @@ func (d *Dispatcher) onFreed(rs []*engine.Row) {
 		}
 	}
 	d.mu.Unlock()
-	signal(d.freed)
+	notify.Signal(d.freed)
 }
 
 // Freed implements Taker.
 func (d *Dispatcher) Freed() <-chan struct{} { return d.freed }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
 
 // Order returns the poller for rows with a key, which the caller must run.
 func (d *Dispatcher) Order() *Order { return d.order }

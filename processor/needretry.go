@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -97,14 +98,14 @@ func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 // Kick asks for a scan from the start now. It does not block.
 func (n *NeedRetry) Kick() {
 	n.schedule.kick()
-	signal(n.wake)
+	notify.Signal(n.wake)
 }
 
 // Expect announces that a row will be due in d, so that it is found in time. It
 // does not block.
 func (n *NeedRetry) Expect(d time.Duration) {
 	if n.expectAt(time.Now().Add(d)) {
-		signal(n.wake)
+		notify.Signal(n.wake)
 	}
 }
 

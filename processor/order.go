@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -171,13 +172,13 @@ func (o *Order) request(queue queueKey, a request, keys ...string) {
 		}
 	}
 	o.mu.Unlock()
-	signal(o.wake)
+	notify.Signal(o.wake)
 }
 
 // Kick asks for a scan now. It does not block.
 func (o *Order) Kick() {
 	o.schedule.kick()
-	signal(o.wake)
+	notify.Signal(o.wake)
 }
 
 // Final implements engine.Keyed by polling the row's key again.

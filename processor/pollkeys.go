@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -15,7 +16,7 @@ func (o *Order) PollKeys(
 	ctx context.Context, lease *engine.Lease, l KeyLane, keys []string, admit func(*engine.Lease, []*storage.Record),
 ) (active map[string]bool, err error) {
 	defer o.lockPolling()()
-	defer signal(o.wake) // for the requests that are scheduled again
+	defer notify.Signal(o.wake) // for the requests that are scheduled again
 	queue := queueKey{l.Group, l.Subscriber}
 	list := make([]*request, len(keys))
 	o.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -41,7 +42,7 @@ func (w *Waker) watch(p storage.EndProber, x Written) {
 		now := time.Now()
 		tx = &openTx{prober: p, key: key, rows: lookup{owner: x.Owner}, since: now, next: now.Add(probeFirst)}
 		w.open.add(tx)
-		signal(w.wake)
+		notify.Signal(w.wake)
 	}
 	tx.rows.add(x)
 }
@@ -70,7 +71,7 @@ func (w *Waker) probe() {
 }
 
 func (w *Waker) probeQueued() {
-	defer signal(w.wake)
+	defer notify.Signal(w.wake)
 	for tx := w.nextToProbe(); tx != nil; tx = w.nextToProbe() {
 		ended := tx.prober.Ended()
 		w.mu.Lock()
@@ -101,7 +102,7 @@ func (w *Waker) nextToProbe() *openTx {
 	w.open.queue = w.open.queue[1:]
 	w.open.moved = time.Now()
 	if len(w.open.queue) == 0 {
-		signal(w.wake) // schedules those probed so far, in case this one blocks
+		notify.Signal(w.wake) // schedules those probed so far, in case this one blocks
 	}
 	return tx
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -42,7 +43,7 @@ func (n *NeedRetry) ExpectUnowned(group, subscriber string) {
 	n.mu.Lock()
 	n.announced[queueKey{group, subscriber}] = true
 	n.mu.Unlock()
-	signal(n.wake)
+	notify.Signal(n.wake)
 }
 
 // noteAnnounced applies the calls of ExpectUnowned.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -89,7 +90,7 @@ func (w *Waker) scheduleFetch(l lookup, first, maxWait, long time.Duration) {
 	l.wait = first
 	l.maxWait = maxWait
 	w.fetches = append(w.fetches, &l)
-	signal(w.wake)
+	notify.Signal(w.wake)
 }
 
 // Run works until ctx ends.

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -87,7 +88,7 @@ func (rt *route) arrived(rec *storage.Record) {
 		rt.arrivals.add(c.maxArrivals(), storage.TenantRow{ID: rec.ID, Key: rec.Key, Bytes: int(engine.Size(rec))})
 	}
 	if remember || c.cfg.TenantHeader != "" {
-		signal(rt.turns.wake)
+		notify.Signal(rt.turns.wake)
 	}
 }
 

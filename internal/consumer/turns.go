@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer/admission"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -56,7 +57,7 @@ func (t *turns) leave(id storage.ID) (was bool) {
 	if _, was = t.tenants[id]; was {
 		delete(t.tenants, id)
 		t.count.Add(-1)
-		signal(t.wake)
+		notify.Signal(t.wake)
 	}
 	return was
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -33,7 +34,7 @@ func (c *callbacks) add(r *Row) {
 		c.executor.Release(r) // still due: a later poll finds it
 		return
 	}
-	signal(c.wake)
+	notify.Signal(c.wake)
 }
 
 // capacity returns how many more rows may wait. c.mu must be held.

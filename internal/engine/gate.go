@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -33,7 +34,7 @@ func (g *gate) add(r *Row) {
 	case g.executor.Draining():
 		g.drop()
 	default:
-		signal(g.wake)
+		notify.Signal(g.wake)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -86,14 +87,14 @@ func (s *recorder) add(xs ...completion) {
 		}
 		return
 	}
-	signal(s.wake)
+	notify.Signal(s.wake)
 }
 
 func (s *recorder) close() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	signal(s.wake)
+	notify.Signal(s.wake)
 }
 
 func (s *recorder) run(ctx context.Context) {
@@ -117,7 +118,7 @@ func (s *recorder) run(ctx context.Context) {
 			bulk.Go(func() {
 				s.write(ctx, batch)
 				<-writes
-				signal(s.wake)
+				notify.Signal(s.wake)
 			})
 			continue
 		}
@@ -314,13 +315,5 @@ func (s *recorder) later(batch []completion) {
 	}
 	for _, x := range batch {
 		to.add(x)
-	}
-}
-
-// signal wakes the reader of c, unless it is awake already.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

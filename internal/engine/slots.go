@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -127,7 +128,7 @@ func (g *gate) passed(r *Row) {
 	g.mu.Lock()
 	g.vacate(r)
 	g.mu.Unlock()
-	signal(g.wake)
+	notify.Signal(g.wake)
 }
 
 // ended removes a row from the gate. It may be called for any row, and repeatedly.
@@ -143,7 +144,7 @@ func (g *gate) ended(r *Row) {
 	}
 	r.Lease.renewer.trial.end(r)
 	g.mu.Unlock()
-	signal(g.wake)
+	notify.Signal(g.wake)
 }
 
 // unclaim clears the row's claim and reports whether it was still open.

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/capbus/gocap/internal/util/notify"
 )
 
 // turnGap is how long a turn waits for its subscription's next row, which may need a permit first.
@@ -85,7 +87,7 @@ func (t *trial) advance() {
 	t.row = nil
 	t.expireAfter(turnGap)
 	for _, wake := range t.waiting {
-		signal(wake)
+		notify.Signal(wake)
 	}
 	t.waiting = nil
 }

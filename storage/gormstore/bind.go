@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/internal/gormctx"
@@ -45,7 +46,7 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
-	if isNil(tx) {
+	if nilcheck.IsNil(tx) {
 		return nil, fmt.Errorf("gormstore: %w: %T(nil) was given", storage.ErrNoTx, tx)
 	}
 	for _, bind := range s.binders() {
@@ -174,7 +175,7 @@ func gormTx(db *gorm.DB) (execTx, error) {
 		tx = inner
 		ok = inner != nil
 	}
-	if !ok || isNil(pool) {
+	if !ok || nilcheck.IsNil(pool) {
 		return nil, fmt.Errorf("gormstore: %w: the *gorm.DB is not in a transaction; "+
 			"use the one that db.Transaction gives to its function, or that db.Begin returns", storage.ErrNoTx)
 	}
@@ -188,19 +189,6 @@ func begins(pool any) bool {
 		return true
 	}
 	return false
-}
-
-// isNil reports nil, and a nil pointer in an interface.
-func isNil(v any) bool {
-	if v == nil {
-		return true
-	}
-	switch rv := reflect.ValueOf(v); rv.Kind() { //nolint:exhaustive // the others are never nil
-	case reflect.Pointer, reflect.Map, reflect.Func, reflect.Chan, reflect.Slice, reflect.Interface:
-		return rv.IsNil()
-	default:
-		return false
-	}
 }
 
 // writerOn makes the writer, unless the transaction shows that it has ended.

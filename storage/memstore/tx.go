@@ -5,10 +5,10 @@ import (
 	"database/sql"
 	"fmt"
 	"maps"
-	"reflect"
 	"sync"
 
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
+	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -49,7 +49,7 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 	refused := &storage.TxTypeError{Got: tx, Accepted: []string{"*memstore.Tx"}}
 	t, ok := tx.(*Tx)
 	switch {
-	case isNil(tx), ok && t.s == nil:
+	case nilcheck.IsNil(tx), ok && t.s == nil:
 		return nil, fmt.Errorf("memstore: bind: %w", storage.ErrNoTx)
 	case !ok:
 		return nil, refused
@@ -63,19 +63,6 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 		return nil, fmt.Errorf("memstore: bind: %w", err)
 	}
 	return t, nil
-}
-
-// isNil reports whether there is no value, or a nil pointer, in v.
-func isNil(v any) bool {
-	if v == nil {
-		return true
-	}
-	switch r := reflect.ValueOf(v); r.Kind() {
-	case reflect.Pointer, reflect.Func, reflect.Map, reflect.Slice, reflect.Chan:
-		return r.IsNil()
-	default:
-		return false
-	}
 }
 
 // Begin implements storage.Storage.
@@ -139,7 +126,7 @@ func (t *Tx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) er
 	if err := checkOutcome(o); err != nil {
 		return err
 	}
-	if isNil(m) {
+	if nilcheck.IsNil(m) {
 		return fmt.Errorf("memstore: record outcome of %v: the member is nil", o.ID)
 	}
 	// Only the number counts, as in the SQL storages, so that a member may be wrapped.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/util/await"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )
@@ -74,7 +75,7 @@ func (c *core) wake(groups map[int64]struct{}) {
 	defer c.mu.Unlock()
 	for r := range c.receivers {
 		if _, there := groups[r.group.id]; there {
-			signal(r.wake)
+			notify.Signal(r.wake)
 		}
 	}
 }
@@ -255,12 +256,4 @@ func (c *core) failed(err error) error {
 		c.verified.Store(false)
 	}
 	return err
-}
-
-// signal sends on a channel without blocking.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/util/notify"
 )
 
 // maxAnswers bounds one statement.
@@ -63,7 +64,7 @@ func (r *receiver) nack(ctx context.Context, nacks []nack) error {
 		r.nacked = at
 	}
 	r.mu.Unlock()
-	signal(r.wake)
+	notify.Signal(r.wake)
 	return nil
 }
 

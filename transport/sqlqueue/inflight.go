@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -67,8 +68,8 @@ func (h *inFlight) answer(d *delivery, note func(*inFlight)) error {
 	d.answered = true
 	delete(h.open, d.seq)
 	note(h)
-	signal(h.flush)
-	signal(h.freed)
+	notify.Signal(h.flush)
+	notify.Signal(h.freed)
 	return nil
 }
 
@@ -99,9 +100,9 @@ func (h *inFlight) take(n int) ([]ack, []nack) {
 	acks, nacks := slices.Clone(h.acks[:a]), slices.Clone(h.nacks[:b])
 	h.acks = slices.Delete(h.acks, 0, a)
 	h.nacks = slices.Delete(h.nacks, 0, b)
-	signal(h.freed)
+	notify.Signal(h.freed)
 	if len(h.acks)+len(h.nacks) > 0 {
-		signal(h.flush)
+		notify.Signal(h.flush)
 	}
 	return acks, nacks
 }

@@ -10,6 +10,7 @@ import (
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -195,7 +196,7 @@ func (r *receiver) pass(taken []*delivery) {
 	for _, d := range taken {
 		r.queue = append(r.queue, d)
 	}
-	signal(r.queued)
+	notify.Signal(r.queued)
 }
 
 // next waits for deliveries; nil: the receiver ends.

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )
@@ -114,7 +115,7 @@ func (it *item) ack() {
 func (r *receiver) settle() {
 	r.acking--
 	if r.acking == 0 {
-		signal(r.settled)
+		notify.Signal(r.settled)
 	}
 }
 
@@ -124,7 +125,7 @@ func (it *item) again() {
 	defer it.r.mu.Unlock()
 	if !it.r.closed {
 		it.r.queued = append(it.r.queued, it)
-		signal(it.r.arrived)
+		notify.Signal(it.r.arrived)
 	}
 }
 
@@ -164,7 +165,7 @@ func (d *delivery) Nack(after time.Duration) error {
 	return d.answer(func() error {
 		if after <= 0 {
 			d.it.r.queued = append(d.it.r.queued, d.it)
-			signal(d.it.r.arrived)
+			notify.Signal(d.it.r.arrived)
 			return nil
 		}
 		time.AfterFunc(after, d.it.again)

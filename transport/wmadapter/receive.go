@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -206,7 +207,7 @@ func (r *receiver) admit(topic string, wm *message.Message) {
 	r.held[it.key()] = it
 	r.queued = append(r.queued, it)
 	r.mu.Unlock()
-	signal(r.arrived)
+	notify.Signal(r.arrived)
 }
 
 // checkInterval is how often an idle receiver checks the broker.
@@ -222,13 +223,6 @@ func (r *receiver) watch(ctx context.Context) {
 		if err := r.t.Check(ctx); err != nil {
 			r.lose(err)
 		}
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -106,7 +107,7 @@ func (l *Limiter) wait(ctx context.Context, changed chan struct{}, now time.Time
 	}
 	l.mu.Unlock()
 	defer l.mu.Lock()
-	signal(l.wake)
+	notify.Signal(l.wake)
 	select {
 	case <-changed:
 	case <-expired:
@@ -117,14 +118,7 @@ func (l *Limiter) wait(ctx context.Context, changed chan struct{}, now time.Time
 
 func (l *Limiter) notify() {
 	if len(l.waiters) > 0 {
-		signal(l.waiters[0])
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		notify.Signal(l.waiters[0])
 	}
 }
 

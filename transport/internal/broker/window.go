@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -42,13 +43,6 @@ func newWindow[R any](size int, log func(R) string) *window[R] {
 	return &window[R]{
 		size: size, log: log, held: map[*entry[R]]struct{}{}, newest: map[string]*entry[R]{},
 		fetchable: make(chan struct{}, 1), deliverable: make(chan struct{}, 1), ackable: make(chan struct{}, 1),
-	}
-}
-
-func signal(event chan<- struct{}) {
-	select {
-	case event <- struct{}{}:
-	default:
 	}
 }
 
@@ -89,7 +83,7 @@ func (w *window[R]) add(entries []*entry[R], unwanted func(*entry[R]) bool) {
 			w.queue = append(w.queue, e)
 		}
 	}
-	signal(w.deliverable)
+	notify.Signal(w.deliverable)
 }
 
 // take returns the queued deliveries that fit into the window.
@@ -121,7 +115,7 @@ func (w *window[R]) acknowledge(e *entry[R]) {
 		e.previous.next = e.next
 	} else {
 		w.acks = append(w.acks, e.through)
-		signal(w.ackable)
+		notify.Signal(w.ackable)
 	}
 	switch {
 	case e.next != nil:
@@ -145,7 +139,7 @@ func (w *window[R]) confirmAcks(n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.acks = slices.Delete(w.acks, 0, n)
-	signal(w.fetchable)
+	notify.Signal(w.fetchable)
 }
 
 func (w *window[R]) unacknowledged() []R {
@@ -194,7 +188,7 @@ func (d *delivery[R]) Nack(after time.Duration) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.queue = append(w.queue, e)
-			signal(w.deliverable)
+			notify.Signal(w.deliverable)
 		})
 	})
 }
@@ -212,7 +206,7 @@ func (d *delivery[R]) finish(outcome func(*entry[R])) error {
 	d.finished = true
 	w.delivered--
 	outcome(d.entry)
-	signal(w.fetchable)
-	signal(w.deliverable)
+	notify.Signal(w.fetchable)
+	notify.Signal(w.deliverable)
 	return nil
 }
