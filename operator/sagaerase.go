@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/capbus/gocap/internal/bridge/sagamarker"
+	"github.com/capbus/gocap/internal/metadata/sagamarker"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/bridge/sagamarker"
+	"github.com/capbus/gocap/internal/metadata/sagamarker"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"

@@ -1,6 +1,6 @@
 package storage
 
-import "github.com/capbus/gocap/internal/bridge/optional"
+import "github.com/capbus/gocap/internal/util/optional"
 
 // As returns the optional interface I of a Storage, Member, Tx or Writer. It tries v itself, then a
 // method As(target any) bool that sets *target as in errors.As, and then the result of a method Unwrap.

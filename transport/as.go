@@ -1,6 +1,6 @@
 package transport
 
-import "github.com/capbus/gocap/internal/bridge/optional"
+import "github.com/capbus/gocap/internal/util/optional"
 
 // As returns the optional interface I of a transport. It tries t itself, then a method
 // As(target any) bool that sets *target as in errors.As, and then the result of a method Unwrap.

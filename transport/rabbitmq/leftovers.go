@@ -9,7 +9,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/capbus/gocap/internal/bridge/handover"
+	"github.com/capbus/gocap/internal/metadata/handover"
 )
 
 // A quorum queue counts the consumers of a lost node until that node returns, and AMQP does not say

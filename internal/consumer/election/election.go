@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/bridge/handover"
+	"github.com/capbus/gocap/internal/metadata/handover"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/bridge/handover"
 	"github.com/capbus/gocap/internal/consumer/election"
+	"github.com/capbus/gocap/internal/metadata/handover"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )

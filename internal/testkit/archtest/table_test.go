@@ -54,8 +54,8 @@ func table() []row {
 	return append(groupRows(), []row{
 		// Contracts. They do not know each other, nor anything else but the helpers of
 		// the default codec.
-		{pkg: "transport", ours: []string{"internal/message/jsonbody", "internal/bridge/optional"}},
-		{pkg: "storage", ours: []string{"internal/bridge/optional"}},
+		{pkg: "transport", ours: []string{"internal/message/jsonbody", "internal/util/optional"}},
+		{pkg: "storage", ours: []string{"internal/util/optional"}},
 		{pkg: "storage/internal/tenantpoll", ours: []string{"storage"}},
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
 		{pkg: "storage/internal/control", ours: []string{"storage"}},
@@ -87,7 +87,7 @@ func table() []row {
 		{pkg: "cap/internal/testrig", ours: []string{".", "cap", "operator", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
-		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "internal/metadata/sagamarker", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/*", ours: downFrom("message"), mods: []string{modText}},
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 
@@ -202,7 +202,7 @@ func adapter(pkg, suite string, mods ...string) row {
 	case "storage/*":
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	case "transport/*":
-		r.ours = append(r.ours, "internal/remoting")
+		r.ours = append(r.ours, "internal/remoting", "internal/metadata/handover")
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend",

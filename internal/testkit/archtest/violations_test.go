@@ -14,7 +14,7 @@ func TestViolationsAreReported(t *testing.T) {
 	}{
 		"contract to contract": {
 			"storage", "record.go", module + "/transport",
-			[]string{"storage/record.go", "storage may not import transport", "internal/bridge/optional"},
+			[]string{"storage/record.go", "storage may not import transport", "internal/util/optional"},
 		},
 		"contract to mechanics": {
 			"transport", "message.go", module + "/internal/message/ids",
