@@ -85,10 +85,6 @@ linters:
       # complains where it is imported, not about the package itself.
       - source: '"github\.com/capbus/gocap/cap"$'
         linters: [predeclared]
-      # The types of package processor are deprecated for applications; the bus wires them.
-      - path: ^(cap|internal)/
-        linters: [staticcheck]
-        text: "SA1019: .*processor\\."
       # The consumer's tests use the deprecated wiring of package subscribe, which keeps it tested.
       - path: ^internal/consumer/.*_test\.go$
         linters: [staticcheck]

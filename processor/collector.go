@@ -16,8 +16,6 @@ import (
 const purgeTimeout = time.Minute
 
 // Collector deletes expired terminal rows. Its fields are required unless noted.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type Collector struct {
 	Storage   storage.Storage
 	Log       *ratelog.Logger

@@ -29,8 +29,6 @@ const (
 )
 
 // DispatcherConfig configures a Dispatcher. All fields are required unless noted.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type DispatcherConfig struct {
 	Transport transport.Transport
 	Log       *ratelog.Logger
@@ -62,8 +60,6 @@ type DispatcherConfig struct {
 }
 
 // Dispatcher sends the rows of the outbox that it is given.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type Dispatcher struct {
 	cfg           DispatcherConfig
 	executor      *engine.Executor
@@ -94,8 +90,6 @@ type Dispatcher struct {
 
 // NewDispatcher returns a Dispatcher and the NeedRetry that feeds it; the Run
 // of each does the work.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Duration) (*Dispatcher, *NeedRetry) {
 	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)
 	d := &Dispatcher{cfg: cfg, renewer: renewer, freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), topics: map[string]int{}}

@@ -15,8 +15,6 @@ import (
 
 // Taker is the engine that works on the rows which NeedRetry finds: the
 // Dispatcher for the outbox, the consumer for the inbox.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type Taker interface {
 	// Room returns the queues that can take rows now, each with its Limit.
 	Room() []storage.Lane
@@ -27,8 +25,6 @@ type Taker interface {
 }
 
 // NeedRetryConfig configures a NeedRetry. All fields are required unless noted.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type NeedRetryConfig struct {
 	Keeper       *engine.Renewer
 	Hand         *engine.InFlight
@@ -49,8 +45,6 @@ type NeedRetryConfig struct {
 // owner. A full batch is followed by the next at once. A scan from the start runs
 // every PollInterval or on request, and uses at most a tenth of the time. After an
 // empty scan, a cheaper pending-work check replaces it.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type NeedRetry struct {
 	cfg      NeedRetryConfig
 	wake     chan struct{}
@@ -86,8 +80,6 @@ type queueState struct {
 }
 
 // NewNeedRetry returns a NeedRetry that is idle until Run.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 	return &NeedRetry{
 		cfg: cfg, wake: make(chan struct{}, 1), unowned: map[queueKey]bool{}, announced: map[queueKey]bool{},

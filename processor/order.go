@@ -24,8 +24,6 @@ const (
 )
 
 // KeyLane is a queue whose rows may have keys.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type KeyLane struct {
 	Group, Subscriber string
 	Limit             int             // capacity for rows with a key
@@ -36,8 +34,6 @@ type KeyLane struct {
 }
 
 // KeyTaker is the engine that works on the rows which Order finds.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type KeyTaker interface {
 	// KeyRoom returns all queues with their capacity, or none while the taker is paused.
 	KeyRoom() []KeyLane
@@ -48,8 +44,6 @@ type KeyTaker interface {
 }
 
 // OrderConfig configures an Order. All fields are required.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type OrderConfig struct {
 	Keeper       *engine.Renewer
 	Hand         *engine.InFlight
@@ -66,8 +60,6 @@ type OrderConfig struct {
 // on request, when a row is published, received or completed. It also scans all keys
 // every PollInterval, using at most a tenth of the time, unless the pending-work check
 // shows none.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type Order struct {
 	cfg      OrderConfig
 	wake     chan struct{}
@@ -107,8 +99,6 @@ type keyState struct {
 }
 
 // NewOrder returns an Order that is idle until Run.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
 		cfg: cfg, wake: make(chan struct{}, 1), queues: map[queueKey]*keyState{}, cursors: map[queueKey]*keyCursor{},

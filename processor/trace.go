@@ -36,8 +36,6 @@ type Trace struct {
 }
 
 // TracePublish calls the hook Publish, if there is one.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func TracePublish(ctx context.Context, t *Trace, log *ratelog.Logger, m *transport.Message) {
 	if t != nil && t.Publish != nil {
 		log.Guard(ctx, "Publish", func() { t.Publish(ctx, m) })

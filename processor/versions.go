@@ -7,8 +7,6 @@ import (
 
 // NewAlso returns a NeedRetry for an additional version, with the same taker and
 // in-flight set. It notices free capacity only every PollInterval.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
 	cfg.Keeper = renewer
 	cfg.Taker = unsignalled{cfg.Taker}
@@ -16,8 +14,6 @@ func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
 }
 
 // NewAlsoOrder is like NewAlso, for rows with a key.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func NewAlsoOrder(cfg OrderConfig, renewer *engine.Renewer) *Order {
 	cfg.Keeper = renewer
 	cfg.Taker = unsignalledKeys{cfg.Taker}

@@ -34,8 +34,6 @@ const (
 
 // Waker passes a transaction's rows to the Dispatcher as soon as it commits. It is an
 // optimization: NeedRetry finds what it misses within a PollInterval.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type Waker struct {
 	renewer  *engine.Renewer
 	d        *Dispatcher
@@ -52,8 +50,6 @@ type Waker struct {
 }
 
 // NewWaker returns a Waker that is idle until Run.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 func NewWaker(renewer *engine.Renewer, d *Dispatcher, retry *NeedRetry, log *ratelog.Logger) *Waker {
 	return &Waker{
 		renewer: renewer, d: d, retry: retry, log: log, wake: make(chan struct{}, 1),
@@ -283,8 +279,6 @@ const (
 )
 
 // Written is what one Publish wrote into a transaction.
-//
-// Deprecated: This is internal wiring. Use cap.New.
 type Written struct {
 	Owner   int64        // the owner ID of the rows
 	IDs     []storage.ID // of rows without a key
