@@ -27,7 +27,7 @@ func (rt *route) TakeLatest(ctx context.Context, head *engine.Row) []*engine.Row
 	c := rt.group.c
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
-	bounded, cancel := context.WithTimeout(ctx, statementTimeout)
+	bounded, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	run := latestRun{rt: rt, head: head}
 	if err := run.read(bounded); err != nil && ctx.Err() == nil {

@@ -78,22 +78,28 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 		m.recs = []*storage.Record{&rec}
 		return m, nil
 	}
-	rec.Group = strings.TrimSuffix(r.group, "."+rec.Version)
+	m.recs, err = c.inboxRecords(rec, r.group, headers, m.state)
+	return m, err
+}
+
+// inboxRecords returns a copy of rec for each subscription that takes it. group is that of .NET CAP's row.
+func (c Config) inboxRecords(rec storage.Record, group string, headers map[string]string, state storage.State) (recs []*storage.Record, _ error) {
+	rec.Group = strings.TrimSuffix(group, "."+rec.Version)
 	rec.Key = ids.Short(headers[transport.HeaderKey])
 	if rec.Group == "" {
-		return m, errors.New("it has no group")
+		return nil, errors.New("it has no group")
 	}
 	for _, name := range c.subscribers(rec.Group, rec.Topic) {
 		own := rec
 		own.Subscriber = name
 		own.ID = ids.Derived(rec.ID.String(), name)
-		if m.state == storage.StateSucceeded {
+		if state == storage.StateSucceeded {
 			headers[wire.HeaderImportedMark] = own.ID.String()
 			own.Headers = wire.EncodeHeaders(headers)
 		}
-		m.recs = append(m.recs, &own)
+		recs = append(recs, &own)
 	}
-	return m, nil
+	return recs, nil
 }
 
 // subscribers names the subscriptions that take a topic in a group. The default name is the topic.

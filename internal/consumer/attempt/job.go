@@ -187,7 +187,7 @@ func (j *job) dropFinished(ctx context.Context) bool {
 		ids[i] = t.ID
 		finished[t.ID] = true
 	}
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	owned, _, err := j.tasks[0].Lease.Due(ctx, storage.Query{IDs: ids})
 	if err != nil {

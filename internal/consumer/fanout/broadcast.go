@@ -138,7 +138,7 @@ func (b *Broadcast) poll(ctx context.Context) error {
 	} else if !complete {
 		b.miss(ctx, errBehind)
 	}
-	b.cfg.Polling.Record(err, b.cfg.PollInterval+statementTimeout)
+	b.cfg.Polling.Record(err, b.cfg.PollInterval+engine.StatementTimeout)
 	if err == nil {
 		b.cursor = next
 		b.checkRate()

@@ -9,14 +9,13 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
 
 const (
 	// Retention is the least time for which an announced row is kept whole.
 	Retention = 10 * time.Minute
-
-	statementTimeout = 10 * time.Second
 )
 
 // Tables is the storage of a bus.
@@ -37,7 +36,7 @@ func Open(store storage.Storage, log *ratelog.Logger) (t Tables, ok bool) {
 }
 
 func (t Tables) put(ctx context.Context, e storage.Entry, ttl time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	return t.metadata.PutEntry(ctx, e, ttl)
 }
@@ -48,14 +47,14 @@ func (t Tables) check(ctx context.Context) error {
 }
 
 func (t Tables) entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	return t.metadata.Entries(ctx, q)
 }
 
 func (t Tables) find(ctx context.Context, kind string, names []string) (found []storage.Entry, err error) {
 	if t.finder != nil {
-		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+		ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 		defer cancel()
 		return t.finder.FindEntries(ctx, kind, names)
 	}
@@ -75,7 +74,7 @@ func (t Tables) find(ctx context.Context, kind string, names []string) (found []
 func (t Tables) eachRow(ctx context.Context, box storage.Box, ids []storage.ID, f func(*storage.Record)) error {
 	for part := range slices.Chunk(ids, storage.MaxPage) {
 		for page, more := (storage.Page{Limit: storage.MaxPage, Oldest: true, Content: true}), true; more; more = page.After != 0 {
-			bounded, cancel := context.WithTimeout(ctx, statementTimeout)
+			bounded, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 			listing, err := t.rows.List(bounded, storage.Filter{Box: box, IDs: part}, page)
 			cancel()
 			if err != nil {
