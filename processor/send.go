@@ -88,7 +88,8 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 			p.head.Attempted(began, nil) // the rows behind it have had no attempt of their own
 		}
 		errs = errs[p.length:]
-		switch sent, complete, rest = advance(p.head, n, sent, complete); {
+		sent, complete, rest = advance(p.head, n, sent, complete)
+		switch {
 		case err != nil:
 			rest.Attempted(began, err)
 			d.cutRun(rest)

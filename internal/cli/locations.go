@@ -91,7 +91,8 @@ func (a *app) locations() (all []location, err error) {
 	}
 	for i, entry := range entries {
 		var loc location
-		switch loc.service, loc.address = cutName(entry); {
+		loc.service, loc.address = cutName(entry)
+		switch {
 		case loc.service == "" && len(entries) > 1:
 			return nil, exitf(ExitUsage, "database %d of %d has no name; give each as NAME=ADDRESS, such as orders=postgres://localhost/orders or user=sqlite:user.db",
 				i+1, len(entries))

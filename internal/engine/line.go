@@ -118,7 +118,8 @@ func (l *line[K]) take(rs []*Row, t *tenantLine, from *[]*Row, size int, maxByte
 	}
 	rs = append(rs, rows[:n]...)
 	clear(rows[:n])
-	if *from = rows[n:]; n == len(rows) {
+	*from = rows[n:]
+	if n == len(rows) {
 		*from = nil
 	}
 	t.retryNext = !t.retryNext

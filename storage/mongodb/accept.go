@@ -162,7 +162,8 @@ func (m *member) needIdentityIndex(ctx context.Context) error {
 // insertFirst inserts the first n messages, and reports whether it stopped at a duplicate. A
 // message with chunks gets a transaction of its own, which keeps that within the server's cache.
 func (m *member) insertFirst(ctx context.Context, docs []*message) (n int, duplicate bool, err error) {
-	switch n = slices.IndexFunc(docs, (*message).needsChunks); {
+	n = slices.IndexFunc(docs, (*message).needsChunks)
+	switch {
 	case n == 0:
 		err = inTx(ctx, func() error { return m.s.insert(ctx, m.box, docs[:1]) })
 		if hasCode(err, codeDuplicateKey) {

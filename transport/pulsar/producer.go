@@ -111,7 +111,8 @@ func (p *producer) count(change int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.pending
-	switch p.pending += change; {
+	p.pending += change
+	switch {
 	case p.pending == 0:
 		p.watchdog.Reset(idleTimeout)
 	case before == 0 || change < 0:

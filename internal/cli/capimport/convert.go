@@ -56,7 +56,8 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 		r.state = "Delayed"
 		r.expires = due.Format(time.DateTime)
 	}
-	switch m.state = storage.StateScheduled; {
+	m.state = storage.StateScheduled
+	switch {
 	case r.state == "Succeeded":
 		m.state = storage.StateSucceeded
 		m.outcome = storage.Outcome{Kind: storage.Succeed, After: c.Retention}

@@ -45,7 +45,8 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 // fail completes a task that has not succeeded. noTx is the error of beginning the transaction, if any.
 func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
 	ctx := cmp.Or(t.traced, a.ctx)
-	switch a.job.block(t); {
+	a.job.block(t)
+	switch {
 	case a.interrupted():
 		a.job.returnToHead(t)
 		a.rt.cfg.Executor.Release(t.Row)

@@ -23,7 +23,8 @@ func WithPanicSite(err error) error {
 	frames, p := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])]), &panicked{error: err}
 	for more, next := true, false; more; {
 		var f runtime.Frame
-		switch f, more = frames.Next(); {
+		f, more = frames.Next()
+		switch {
 		case f.Function == "runtime.gopanic":
 			next = true
 		case next && !strings.HasPrefix(f.Function, "runtime.") && !strings.HasPrefix(f.Function, "internal/"):
