@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -29,21 +31,21 @@ func TestWithoutAnInboxAMessageIsAckedWhenItIsHandled(t *testing.T) {
 		release := make(chan struct{})
 		var info subscribe.Info
 		var txErr error
-		r := running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.Running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
 			info, _ = subscribe.InfoFromContext(ctx)
 			_, txErr = storage.TxFromContext(ctx)
 			<-release
 			return nil
 		}, quick(), subscribe.Name("n")))
 		b.send("t", "1", `"body"`)
-		elapse(time.Second)
-		if acked, _ := b.ended(); len(acked) != 0 || r.consumer.InWork() != 1 {
-			t.Errorf("acked %v while the handler runs, %d in flight", acked, r.consumer.InWork())
+		testrig.Elapse(time.Second)
+		if acked, _ := b.ended(); len(acked) != 0 || r.Consumer.InWork() != 1 {
+			t.Errorf("acked %v while the handler runs, %d in flight", acked, r.Consumer.InWork())
 		}
 		close(release)
-		elapse(time.Second)
-		if acked, _ := b.ended(); len(acked) != 1 || len(r.records()) != 0 || r.consumer.InWork() != 0 {
-			t.Errorf("acked %v, %d rows in the inbox, %d in flight", acked, len(r.records()), r.consumer.InWork())
+		testrig.Elapse(time.Second)
+		if acked, _ := b.ended(); len(acked) != 1 || len(r.Records()) != 0 || r.Consumer.InWork() != 0 {
+			t.Errorf("acked %v, %d rows in the inbox, %d in flight", acked, len(r.Records()), r.Consumer.InWork())
 		}
 		if info.Attempt != 1 || info.Group != "test" || info.Subscriber != "n" || info.Message.ID != "1" {
 			t.Errorf("info %+v", info)
@@ -61,14 +63,14 @@ func TestTheBrokerTriesAgainAndParks(t *testing.T) {
 		var at []time.Duration
 		var attempts []int
 		begun := time.Now()
-		r := running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, m *transport.Message) error {
+		r := testrig.Running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, m *transport.Message) error {
 			info, _ := subscribe.InfoFromContext(ctx)
 			at, attempts = append(at, time.Since(begun)), append(attempts, info.Attempt)
 			m.Topic, m.Body = "changed", nil // its own copy
 			return errors.New("no such product")
 		}, quick()))
 		b.send("t", "1", `"body"`)
-		elapse(time.Hour)
+		testrig.Elapse(time.Hour)
 		if fmt.Sprint(at, attempts) != "[0s 1m0s 2m0s] [1 2 3]" {
 			t.Errorf("attempts %v at %v", attempts, at)
 		}
@@ -76,12 +78,12 @@ func TestTheBrokerTriesAgainAndParks(t *testing.T) {
 		if len(parked) != 1 || parked[0].reason != "no such product" || string(parked[0].msg.Body) != `"body"` {
 			t.Errorf("parked %+v", parked)
 		}
-		calls := r.callbacks()
-		if len(calls) != 1 || calls[0].rec.Retries != 3 || calls[0].rec.LastError != "no such product" || calls[0].m.Topic != "t" {
+		calls := r.Callbacks()
+		if len(calls) != 1 || calls[0].Record.Retries != 3 || calls[0].Record.LastError != "no such product" || calls[0].Message.Topic != "t" {
 			t.Errorf("callbacks %+v", calls)
 		}
-		if len(r.records()) != 0 {
-			t.Errorf("%d rows in the inbox", len(r.records()))
+		if len(r.Records()) != 0 {
+			t.Errorf("%d rows in the inbox", len(r.Records()))
 		}
 	})
 }
@@ -108,16 +110,16 @@ func TestWithoutAnInboxHowAnAttemptEnds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newRetryBroker()
 				runs := 0
-				r := running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
+				r := testrig.Running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
 					runs++
 					return c.handler(ctx)
 				}, quick(), subscribe.Timeout(5*time.Second)))
 				b.send("t", "1", c.body)
-				elapse(10 * time.Minute)
+				testrig.Elapse(10 * time.Minute)
 				if _, parked := b.ended(); len(parked) != 1 || !strings.Contains(parked[0].reason, c.reason) || runs != c.attempts {
 					t.Errorf("%d runs, parked %+v", runs, parked)
 				}
-				if calls := r.callbacks(); len(calls) != 1 || calls[0].rec.Retries != max(1, c.attempts) {
+				if calls := r.Callbacks(); len(calls) != 1 || calls[0].Record.Retries != max(1, c.attempts) {
 					t.Errorf("callbacks %+v", calls)
 				}
 			})
@@ -130,7 +132,7 @@ func TestSnoozeWithoutAnInboxIsNoAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
 		var attempts []int
-		running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
+		testrig.Running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
 			info, _ := subscribe.InfoFromContext(ctx)
 			if attempts = append(attempts, info.Attempt); len(attempts) < 6 {
 				return subscribe.Snooze(time.Hour) // a minute, that is
@@ -138,7 +140,7 @@ func TestSnoozeWithoutAnInboxIsNoAttempt(t *testing.T) {
 			return nil
 		}, quick()))
 		b.send("t", "1", `""`)
-		elapse(5*time.Minute + time.Second)
+		testrig.Elapse(5*time.Minute + time.Second)
 		if acked, _ := b.ended(); len(acked) != 1 || fmt.Sprint(attempts) != "[1 1 1 1 1 1]" {
 			t.Errorf("acked %v after attempts %v", acked, attempts)
 		}
@@ -149,16 +151,16 @@ func TestMessageWithoutSubscriptionIsParked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
-		r := running(t, onBroker(b), subscribe.To("t", func(context.Context, string) error { return nil }, quick()))
+		r := testrig.Running(t, onBroker(b), subscribe.To("t", func(context.Context, string) error { return nil }, quick()))
 		b.send("other", "1", `""`)
 		b.send("", "2", `""`)
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		if _, parked := b.ended(); len(parked) != 1 || parked[0].msg.ID != "2" {
 			t.Errorf("at once parked: %v", parked)
 		}
-		elapse(10 * time.Minute)
-		if _, parked := b.ended(); len(parked) != 2 || parked[1].reason != "no subscription takes it" || len(r.callbacks()) != 2 {
-			t.Errorf("parked %v, %d callbacks", parked, len(r.callbacks()))
+		testrig.Elapse(10 * time.Minute)
+		if _, parked := b.ended(); len(parked) != 2 || parked[1].reason != "no subscription takes it" || len(r.Callbacks()) != 2 {
+			t.Errorf("parked %v, %d callbacks", parked, len(r.Callbacks()))
 		}
 	})
 }
@@ -169,7 +171,7 @@ func TestFailureThatMissesTheBrokerIsNoAttempt(t *testing.T) {
 		b := newRetryBroker()
 		b.refuse = errors.New("full")
 		runs := 0
-		r := running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.Running(t, onBroker(b), subscribe.To("t", func(ctx context.Context, _ string) error {
 			if info, _ := subscribe.InfoFromContext(ctx); info.Attempt != 1 {
 				t.Errorf("attempt %d", info.Attempt)
 			}
@@ -177,9 +179,9 @@ func TestFailureThatMissesTheBrokerIsNoAttempt(t *testing.T) {
 			return errors.New("no")
 		}, subscribe.BrokerRetry(1, time.Minute)))
 		b.send("t", "1", `""`)
-		elapse(10*time.Second + time.Millisecond)
-		if _, parked := b.ended(); len(parked) != 0 || runs != 11 || len(r.callbacks()) != 0 {
-			t.Errorf("parked %v after %d runs, %d callbacks", parked, runs, len(r.callbacks()))
+		testrig.Elapse(10*time.Second + time.Millisecond)
+		if _, parked := b.ended(); len(parked) != 0 || runs != 11 || len(r.Callbacks()) != 0 {
+			t.Errorf("parked %v after %d runs, %d callbacks", parked, runs, len(r.Callbacks()))
 		}
 	})
 }
@@ -192,10 +194,10 @@ func TestHandleTraceWithoutAnInbox(t *testing.T) {
 		trace := &subscribe.Trace{Handle: func(ctx context.Context, info subscribe.Info) (context.Context, func(error)) {
 			return ctx, func(err error) { saw = append(saw, fmt.Sprint(info.Message.ID, info.Attempt, err)) }
 		}}
-		running(t, func(cfg *subscribe.ConsumerConfig) { cfg.Transport, cfg.Trace = b, trace },
+		testrig.Running(t, func(cfg *testrig.Config) { cfg.Transport, cfg.HandleTrace = b, trace },
 			subscribe.To("t", func(context.Context, string) error { return errors.New("no") }, subscribe.BrokerRetry(2, time.Minute)))
 		b.send("t", "a", `""`)
-		elapse(10 * time.Minute)
+		testrig.Elapse(10 * time.Minute)
 		if fmt.Sprint(saw) != "[a1 no a2 no]" {
 			t.Errorf("hooks saw %v", saw)
 		}
@@ -244,11 +246,11 @@ func TestBrokerRetryIsRefused(t *testing.T) {
 func TestBrokerRetrySourceUsesDefaults(t *testing.T) {
 	t.Parallel()
 	h := func(context.Context, string) error { return nil }
-	r := newRig(t, shared{}, func(cfg *subscribe.ConsumerConfig) {
+	r := testrig.New(t, testrig.Shared{}, func(cfg *testrig.Config) {
 		cfg.Transport, cfg.Concurrency, cfg.Receivers = newRetryBroker(), 4, 3
 	},
 		subscribe.To("a", h, subscribe.BrokerRetry(0, 0)), subscribe.To("b", h, quick()))
-	srcs := r.consumer.Sources()
+	srcs := r.Consumer.Sources()
 	if len(srcs) != 1 || srcs[0].Retry == nil || *srcs[0].Retry != (transport.BrokerRetry{Attempts: 3, Wait: time.Minute}) || srcs[0].Window != 3 {
 		t.Errorf("sources %+v", srcs)
 	}
@@ -285,8 +287,8 @@ func TestOverlappingTopicsAreFound(t *testing.T) {
 		for _, topic := range topics {
 			want = want || transport.Match(p, topic) && transport.Match(q, topic)
 		}
-		_, err := subscribe.NewConsumer(subscribe.ConsumerConfig{
-			Transport: newRetryBroker(), Keeper: renewer, Codec: transport.JSON, Version: "v1", DefaultGroup: "g",
+		_, err := testrig.Build(testrig.Config{
+			Config:        consumer.Config{Transport: newRetryBroker(), Renewer: renewer, Codec: transport.JSON, Version: "v1", DefaultGroup: "g"},
 			Subscriptions: []subscribe.Subscription{subscribe.To(p, h, quick()), subscribe.To(q, h, quick(), subscribe.Name("other"))},
 		})
 		if got := err != nil && strings.Contains(err.Error(), "overlap"); got != want {
@@ -308,7 +310,7 @@ func TestAPolicyWithoutAnInbox(t *testing.T) {
 			return subscribe.Reject(err)
 		}
 		b := newRetryBroker()
-		running(t, func(c *subscribe.ConsumerConfig) {
+		testrig.Running(t, func(c *testrig.Config) {
 			c.Transport, c.Middleware = b, []subscribe.Middleware{subscribe.OnError(policy)}
 		}, subscribe.To("t", func(_ context.Context, s string) error {
 			if s == "skip" {
@@ -318,7 +320,7 @@ func TestAPolicyWithoutAnInbox(t *testing.T) {
 		}, quick()))
 		b.send("t", "1", `"skip"`)
 		b.send("t", "2", `"gone"`)
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		if acked, parked := b.ended(); !slices.Equal(acked, []string{"1"}) || len(parked) != 1 || parked[0].failed != 0 || parked[0].reason != "gone" {
 			t.Errorf("acked %v, parked %+v", acked, parked)
 		}
@@ -327,7 +329,7 @@ func TestAPolicyWithoutAnInbox(t *testing.T) {
 
 func TestATagCanSayBrokerRetry(t *testing.T) {
 	t.Parallel()
-	on := subscribe.On[string](nothing)
+	on := subscribe.On[string](testrig.Nothing)
 	subs, err := subscribe.Tagged(struct {
 		subscribe.Class `cap:"p,brokerretry=2/5s"`
 		A               subscribe.On[string] `cap:"a"`

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/subscribe"
@@ -24,21 +25,21 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 		release := make(chan struct{})
 		var handled atomic.Int64
 		// There is a worker for each message, so only their size limits them.
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.BatchSize, c.Concurrency = 4, n }, subscribe.To("t", func(context.Context, *transport.Message) error {
+		r := testrig.Running(t, func(c *testrig.Config) { c.BatchSize, c.Concurrency = 4, n }, subscribe.To("t", func(context.Context, *transport.Message) error {
 			<-release
 			handled.Add(1)
 			return nil
 		}))
 		body := string(bytes.Repeat([]byte("x"), 4<<20))
 		for i := range n {
-			r.inject("t", strconv.Itoa(i), body)
+			r.Inject("t", strconv.Itoa(i), body)
 		}
-		elapse(10 * time.Second)
-		if got := r.consumer.Hand().Len(); got < 8 || got > 24 {
+		testrig.Elapse(10 * time.Second)
+		if got := r.Consumer.Hand().Len(); got < 8 || got > 24 {
 			t.Errorf("%d messages of 4 MiB in flight, want from 32 MiB to 64 MiB and a delivery or two", got)
 		}
 		close(release)
-		elapse(10 * time.Minute)
+		testrig.Elapse(10 * time.Minute)
 		if handled.Load() != int64(n) {
 			t.Errorf("%d of %d messages handled", handled.Load(), n)
 		}
@@ -52,7 +53,7 @@ func TestAWindowOfLargeMessagesIsStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 30 // of a MiB each, which take a second each
 		var handled atomic.Int64
-		r := running(t, func(c *subscribe.ConsumerConfig) {
+		r := testrig.Running(t, func(c *testrig.Config) {
 			c.Storage = faultstore.Wrap(c.Storage, faultstore.Hooks{Accept: throttledAccept})
 		}, subscribe.To("t", func(context.Context, *transport.Message) error {
 			handled.Add(1)
@@ -60,9 +61,9 @@ func TestAWindowOfLargeMessagesIsStored(t *testing.T) {
 		}))
 		body := string(bytes.Repeat([]byte("x"), 1<<20))
 		for i := range n {
-			r.inject("t", strconv.Itoa(i), body)
+			r.Inject("t", strconv.Itoa(i), body)
 		}
-		elapse(2 * time.Minute)
+		testrig.Elapse(2 * time.Minute)
 		if handled.Load() != n {
 			t.Errorf("%d of %d messages handled", handled.Load(), n)
 		}
@@ -89,15 +90,15 @@ func TestOneMessageOfManySubscriptionsIsStored(t *testing.T) {
 						return nil
 					}, subscribe.Name(strconv.Itoa(i))))
 				}
-				r := running(t, func(cfg *subscribe.ConsumerConfig) {
+				r := testrig.Running(t, func(cfg *testrig.Config) {
 					cfg.Storage = faultstore.Wrap(cfg.Storage, faultstore.Hooks{Accept: throttledAccept})
 				}, subs...)
 				body := string(bytes.Repeat([]byte("x"), c.bytes))
 				for i := range c.messages {
-					r.inject("t", strconv.Itoa(i), body)
+					r.Inject("t", strconv.Itoa(i), body)
 				}
 				for begun := time.Now(); handled.Load() < int64(c.subs*c.messages) && time.Since(begun) < 5*time.Minute; {
-					elapse(time.Second)
+					testrig.Elapse(time.Second)
 				}
 				if got := handled.Load(); got != int64(c.subs*c.messages) {
 					t.Errorf("%d of %d runs", got, c.subs*c.messages)

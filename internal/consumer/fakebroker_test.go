@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -216,8 +218,8 @@ func (b *retryBroker) waiting() int {
 }
 
 // onBroker puts a consumer onto the broker.
-func onBroker(b *retryBroker) func(*subscribe.ConsumerConfig) {
-	return func(cfg *subscribe.ConsumerConfig) { cfg.Transport = b }
+func onBroker(b *retryBroker) func(*testrig.Config) {
+	return func(cfg *testrig.Config) { cfg.Transport = b }
 }
 
 // refused returns why a consumer with these subscriptions is refused.
@@ -226,8 +228,9 @@ func refused(t *testing.T, tr transport.Transport, subs ...subscribe.Subscriptio
 	if tr == nil {
 		tr = memqueue.New(memqueue.Config{})
 	}
-	_, err := subscribe.NewConsumer(subscribe.ConsumerConfig{
-		Transport: tr, Codec: transport.JSON, Subscriptions: subs, Version: "v1", DefaultGroup: "test",
+	_, err := testrig.Build(testrig.Config{
+		Config:        consumer.Config{Transport: tr, Codec: transport.JSON, Version: "v1", DefaultGroup: "test"},
+		Subscriptions: subs,
 	})
 	if err == nil {
 		t.Fatal("not refused")

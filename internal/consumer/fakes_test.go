@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -22,8 +22,8 @@ var (
 type records = []*storage.Record
 
 // withHooks makes a rig use its storage through faultstore.
-func withHooks(hooks faultstore.Hooks) func(*subscribe.ConsumerConfig) {
-	return func(c *subscribe.ConsumerConfig) { c.Storage = faultstore.Wrap(c.Storage, hooks) }
+func withHooks(hooks faultstore.Hooks) func(*testrig.Config) {
+	return func(c *testrig.Config) { c.Storage = faultstore.Wrap(c.Storage, hooks) }
 }
 
 // outage makes methods of a storage fail while it is on.

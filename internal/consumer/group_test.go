@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -26,22 +27,22 @@ func (g *gauge) handler(context.Context, string) error {
 	g.now++
 	g.peak = max(g.peak, g.now)
 	g.mu.Unlock()
-	pause(time.Second)
+	testrig.Pause(time.Second)
 	g.mu.Lock()
 	g.now--
 	g.mu.Unlock()
 	return nil
 }
 
-func (r *rig) sendMany(topic string, n int) {
-	r.t.Helper()
+func sendMany(t *testing.T, r *testrig.Rig, topic string, n int) {
+	t.Helper()
 	msgs := make([]*transport.Message, n)
 	for i := range msgs {
 		msgs[i] = &transport.Message{ID: fmt.Sprint(topic, i), Topic: topic, Body: []byte(fmt.Sprintf(`"%d"`, i))}
 	}
-	for _, err := range r.queue.Send(r.t.Context(), msgs) {
+	for _, err := range r.Queue.Send(t.Context(), msgs) {
 		if err != nil {
-			r.t.Fatal(err)
+			t.Fatal(err)
 		}
 	}
 }
@@ -55,15 +56,15 @@ func TestConcurrencyIsThatOfTheGroup(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var one, two gauge
-				r := running(t, func(c *subscribe.ConsumerConfig) { c.Concurrency, c.Receivers = n, 4 },
+				r := testrig.Running(t, func(c *testrig.Config) { c.Concurrency, c.Receivers = n, 4 },
 					subscribe.To("a", one.handler, subscribe.Group("one")),
 					subscribe.To("b", one.handler, subscribe.Group("one")),
 					subscribe.To("c", one.handler, subscribe.Group("one")),
 					subscribe.To("a", two.handler, subscribe.Group("two")))
 				for _, topic := range []string{"a", "b", "c"} {
-					r.sendMany(topic, 30)
+					sendMany(t, r, topic, 30)
 				}
-				elapse(5 * time.Minute)
+				testrig.Elapse(5 * time.Minute)
 				if one.peak != n || two.peak != n {
 					t.Errorf("at most %d and %d at once, want %d in each group", one.peak, two.peak, n)
 				}
@@ -76,14 +77,14 @@ func TestConcurrencyOfASubscription(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var single, free, many gauge
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.Concurrency = 4 },
+		r := testrig.Running(t, func(c *testrig.Config) { c.Concurrency = 4 },
 			subscribe.To("single", single.handler, subscribe.Concurrency(1)),
 			subscribe.To("free", free.handler, subscribe.Group("free")),
 			subscribe.To("many", many.handler, subscribe.Group("other"), subscribe.Concurrency(9)))
 		for _, topic := range []string{"single", "free", "many"} {
-			r.sendMany(topic, 60)
+			sendMany(t, r, topic, 60)
 		}
-		elapse(5 * time.Minute)
+		testrig.Elapse(5 * time.Minute)
 		if single.peak != 1 || free.peak != 4 || many.peak != 9 {
 			t.Errorf("at most %d, %d and %d at once, want 1, 4 and 9", single.peak, free.peak, many.peak)
 		}
@@ -93,19 +94,19 @@ func TestConcurrencyOfASubscription(t *testing.T) {
 func TestEveryGroupGetsItsCopyAndInstancesOfAGroupCompete(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var a, b tally
+		var a, b testrig.Tally
 		subs := []subscribe.Subscription{
-			subscribe.To("t", a.handler(""), subscribe.Group("a")),
-			subscribe.To("t", b.handler(""), subscribe.Group("b")),
+			subscribe.To("t", a.Handler(""), subscribe.Group("a")),
+			subscribe.To("t", b.Handler(""), subscribe.Group("b")),
 		}
-		r := running(t, nil, subs...)
-		newRig(t, shared{r.store, r.queue}, nil, subs...).start() // a second instance of both
+		r := testrig.Running(t, nil, subs...)
+		testrig.New(t, testrig.Shared{Store: r.Store, Queue: r.Queue}, nil, subs...).Start() // a second instance of both
 		synctest.Wait()
-		r.sendMany("t", 200)
-		elapse(time.Minute)
+		sendMany(t, r, "t", 200)
+		testrig.Elapse(time.Minute)
 		for i := range 200 {
-			if body := fmt.Sprint(i); a.of(body) != 1 || b.of(body) != 1 {
-				t.Fatalf("message %d handled %d and %d times, want once by each group", i, a.of(body), b.of(body))
+			if body := fmt.Sprint(i); a.Of(body) != 1 || b.Of(body) != 1 {
+				t.Fatalf("message %d handled %d and %d times, want once by each group", i, a.Of(body), b.Of(body))
 			}
 		}
 	})
@@ -115,7 +116,7 @@ func TestAFailureOfOneSubscriptionDoesNotRunAnotherAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		good, bad := 0, 0
-		r := running(t, nil,
+		r := testrig.Running(t, nil,
 			subscribe.To("order.#", func(context.Context, string) error { good++; return nil }),
 			subscribe.To("order.placed", func(context.Context, string) error {
 				if bad++; bad < 6 {
@@ -124,12 +125,12 @@ func TestAFailureOfOneSubscriptionDoesNotRunAnotherAgain(t *testing.T) {
 				return nil
 			}),
 			subscribe.To("order.cancelled", func(context.Context, string) error { t.Error("another topic"); return nil }))
-		r.send("order.placed", "1", `"m"`)
-		elapse(10 * time.Minute)
+		r.Send("order.placed", "1", `"m"`)
+		testrig.Elapse(10 * time.Minute)
 		if good != 1 || bad != 6 {
 			t.Errorf("%d and %d runs, want 1 and 6", good, bad)
 		}
-		for _, rec := range r.records() {
+		for _, rec := range r.Records() {
 			want := map[string]int{"order.#": 0, "order.placed": 5}[rec.Subscriber]
 			if rec.Status != storage.Succeeded || rec.Retries != want || rec.MessageID != "1" {
 				t.Errorf("row of %s: %v, %d failed attempts, message %s", rec.Subscriber, rec.Status, rec.Retries, rec.MessageID)
@@ -141,28 +142,28 @@ func TestAFailureOfOneSubscriptionDoesNotRunAnotherAgain(t *testing.T) {
 func TestOverlappingWildcardsEachHandleTheMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
+		var seen testrig.Tally
 		var subs []subscribe.Subscription
 		for _, pattern := range []string{"#", "order.#", "order.*", "*.placed", "order.placed", "order.placed.#", "*", "order"} {
-			subs = append(subs, subscribe.To(pattern, seen.handler(pattern+" ")))
+			subs = append(subs, subscribe.To(pattern, seen.Handler(pattern+" ")))
 		}
-		r := running(t, nil, subs...)
-		r.send("order.placed", "1", `"x"`)
-		r.send("order", "2", `"y"`)
-		r.send("order.placed_at-night", "3", `"z"`)
-		elapse(time.Second)
+		r := testrig.Running(t, nil, subs...)
+		r.Send("order.placed", "1", `"x"`)
+		r.Send("order", "2", `"y"`)
+		r.Send("order.placed_at-night", "3", `"z"`)
+		testrig.Elapse(time.Second)
 		want := map[string]bool{
 			"# x": true, "order.# x": true, "order.* x": true, "*.placed x": true, "order.placed x": true, "order.placed.# x": true,
 			"# y": true, "order.# y": true, "* y": true, "order y": true,
 			"# z": true, "order.# z": true, "order.* z": true,
 		}
 		for what := range want {
-			if n := seen.of(what); n != 1 {
+			if n := seen.Of(what); n != 1 {
 				t.Errorf("%s: handled %d times, want once", what, n)
 			}
 		}
-		if seen.kinds() != len(want) {
-			t.Errorf("%d kinds of runs, want %d", seen.kinds(), len(want))
+		if seen.Kinds() != len(want) {
+			t.Errorf("%d kinds of runs, want %d", seen.Kinds(), len(want))
 		}
 	})
 }
@@ -170,16 +171,16 @@ func TestOverlappingWildcardsEachHandleTheMessage(t *testing.T) {
 func TestPrefixesAndVersionNameTheQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.GroupPrefix, c.TopicPrefix, c.Version = "gp", "tp", "v7" },
-			subscribe.To("t", seen.handler("")))
-		src := r.consumer.Sources()
+		var seen testrig.Tally
+		r := testrig.Running(t, func(c *testrig.Config) { c.GroupPrefix, c.TopicPrefix, c.Version = "gp", "tp", "v7" },
+			subscribe.To("t", seen.Handler("")))
+		src := r.Consumer.Sources()
 		if len(src) != 1 || src[0].Group != "gp.test.v7" || len(src[0].Topics) != 1 || src[0].Topics[0] != "tp.t" {
 			t.Fatalf("sources %+v", src)
 		}
-		r.send("tp.t", "1", `"m"`)
-		elapse(time.Second)
-		if rec := r.record(); seen.of("m") != 1 || rec.Group != "gp.test" || rec.Subscriber != "t" || rec.Version != "v7" {
+		r.Send("tp.t", "1", `"m"`)
+		testrig.Elapse(time.Second)
+		if rec := r.Record(); seen.Of("m") != 1 || rec.Group != "gp.test" || rec.Subscriber != "t" || rec.Version != "v7" {
 			t.Errorf("row: group %s, subscriber %s, version %s", rec.Group, rec.Subscriber, rec.Version)
 		}
 	})
@@ -187,17 +188,17 @@ func TestPrefixesAndVersionNameTheQueue(t *testing.T) {
 
 func TestWhatCannotBeServedIsRefusedAllAtOnce(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, shared{}, nil)
-	cfg := r.cfg
+	r := testrig.New(t, testrig.Shared{}, nil)
+	cfg := r.Config
 	cfg.DefaultGroup, cfg.Version = "", "v1"
 	cfg.Subscriptions = []subscribe.Subscription{
-		subscribe.To("no.group", nothing),
+		subscribe.To("no.group", testrig.Nothing),
 		{},
-		subscribe.To("a", nothing, subscribe.Group(strings.Repeat("g", 253))),
-		subscribe.To("b", nothing, subscribe.Group("g")),
-		subscribe.To("b", nothing, subscribe.Group("g")),
+		subscribe.To("a", testrig.Nothing, subscribe.Group(strings.Repeat("g", 253))),
+		subscribe.To("b", testrig.Nothing, subscribe.Group("g")),
+		subscribe.To("b", testrig.Nothing, subscribe.Group("g")),
 	}
-	_, err := subscribe.NewConsumer(cfg)
+	_, err := testrig.Build(cfg)
 	if err == nil {
 		t.Fatal("no error")
 	}
@@ -207,8 +208,8 @@ func TestWhatCannotBeServedIsRefusedAllAtOnce(t *testing.T) {
 		}
 	}
 	cfg.TopicPrefix, cfg.DefaultGroup = strings.Repeat("p", 250), "d"
-	cfg.Subscriptions = []subscribe.Subscription{subscribe.To("topic", nothing)}
-	if _, err := subscribe.NewConsumer(cfg); err == nil || !strings.Contains(err.Error(), "topic has 256 bytes") {
+	cfg.Subscriptions = []subscribe.Subscription{subscribe.To("topic", testrig.Nothing)}
+	if _, err := testrig.Build(cfg); err == nil || !strings.Contains(err.Error(), "topic has 256 bytes") {
 		t.Errorf("a topic that is too long with its prefix: %v", err)
 	}
 }

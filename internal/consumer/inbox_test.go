@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -20,18 +21,18 @@ import (
 func TestARepeatedMessageIsHandledOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var a, b tally
-		r := running(t, nil, subscribe.To("t", a.handler("")), subscribe.To("#", b.handler("")))
+		var a, b testrig.Tally
+		r := testrig.Running(t, nil, subscribe.To("t", a.Handler("")), subscribe.To("#", b.Handler("")))
 		for range 50 {
-			r.send("t", "1", `"m"`)
+			r.Send("t", "1", `"m"`)
 		}
-		elapse(time.Minute)
+		testrig.Elapse(time.Minute)
 		for range 50 {
-			r.send("t", "1", `"m"`)
+			r.Send("t", "1", `"m"`)
 		}
-		elapse(time.Minute)
-		if a.of("m") != 1 || b.of("m") != 1 || len(r.records()) != 2 {
-			t.Errorf("handled %d and %d times, %d rows, want once by each of two", a.of("m"), b.of("m"), len(r.records()))
+		testrig.Elapse(time.Minute)
+		if a.Of("m") != 1 || b.Of("m") != 1 || len(r.Records()) != 2 {
+			t.Errorf("handled %d and %d times, %d rows, want once by each of two", a.Of("m"), b.Of("m"), len(r.Records()))
 		}
 	})
 }
@@ -39,20 +40,20 @@ func TestARepeatedMessageIsHandledOnce(t *testing.T) {
 func TestARepeatedMessageInOneBatchIsHandledOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		r := running(t, nil, subscribe.To("t", seen.handler("")))
+		var seen testrig.Tally
+		r := testrig.Running(t, nil, subscribe.To("t", seen.Handler("")))
 		msgs := make([]*transport.Message, 100)
 		for i := range msgs {
 			msgs[i] = &transport.Message{ID: "1", Topic: "t", Body: []byte(`"m"`)}
 		}
-		for _, err := range r.queue.Send(t.Context(), msgs) {
+		for _, err := range r.Queue.Send(t.Context(), msgs) {
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		elapse(time.Minute)
-		if seen.of("m") != 1 || r.consumer.Hand().Len() != 0 {
-			t.Errorf("handled %d times; %d rows in flight, want 1 and none", seen.of("m"), r.consumer.Hand().Len())
+		testrig.Elapse(time.Minute)
+		if seen.Of("m") != 1 || r.Consumer.Hand().Len() != 0 {
+			t.Errorf("handled %d times; %d rows in flight, want 1 and none", seen.Of("m"), r.Consumer.Hand().Len())
 		}
 	})
 }
@@ -60,13 +61,13 @@ func TestARepeatedMessageInOneBatchIsHandledOnce(t *testing.T) {
 func TestTheSameIDUnderTwoTopicsIsTwoMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		r := running(t, nil, subscribe.To("#", seen.handler("")))
-		r.send("a", "1", `"m"`)
-		r.send("b", "1", `"m"`)
-		elapse(time.Second)
-		if seen.of("m") != 2 {
-			t.Errorf("handled %d times, want twice", seen.of("m"))
+		var seen testrig.Tally
+		r := testrig.Running(t, nil, subscribe.To("#", seen.Handler("")))
+		r.Send("a", "1", `"m"`)
+		r.Send("b", "1", `"m"`)
+		testrig.Elapse(time.Second)
+		if seen.Of("m") != 2 {
+			t.Errorf("handled %d times, want twice", seen.Of("m"))
 		}
 	})
 }
@@ -75,7 +76,7 @@ func TestForeignMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var got []*transport.Message
-		r := running(t, nil, subscribe.To("#", func(_ context.Context, m *transport.Message) error {
+		r := testrig.Running(t, nil, subscribe.To("#", func(_ context.Context, m *transport.Message) error {
 			got = append(got, m)
 			return nil
 		}, subscribe.Concurrency(1)))
@@ -88,11 +89,11 @@ func TestForeignMessages(t *testing.T) {
 			{ID: longID, Topic: "b", Body: []byte("long id")},
 			{ID: "3", Topic: "c", Headers: map[string]string{"cap-msg-group": "of another", "x": "y\xff"}},
 		} {
-			if n := r.queue.Inject(m); n != 1 {
+			if n := r.Queue.Inject(m); n != 1 {
 				t.Fatalf("%d groups take %s", n, m.Topic)
 			}
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		seen := map[string]int{}
 		for _, m := range got {
 			seen[m.Topic]++
@@ -103,7 +104,7 @@ func TestForeignMessages(t *testing.T) {
 		if seen["a"] != 2 || seen["b"] != 1 || seen["c"] != 1 {
 			t.Errorf("handled %v, want a twice, b and c once", seen)
 		}
-		for _, rec := range r.records() {
+		for _, rec := range r.Records() {
 			if rec.Group != "test" || rec.Status != storage.Succeeded {
 				t.Errorf("row of %s: group %s, %v", rec.Topic, rec.Group, rec.Status)
 			}
@@ -117,19 +118,19 @@ func TestMessageWithInvalidTopicIsStoredAsFailed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				var seen tally
-				r := running(t, nil, subscribe.To("#", seen.handler("")))
+				var seen testrig.Tally
+				r := testrig.Running(t, nil, subscribe.To("#", seen.Handler("")))
 				synctest.Wait()
-				if err := r.queue.InjectTo("test.v1", &transport.Message{ID: "1", Topic: topic, Body: []byte(`"m"`)}); err != nil {
+				if err := r.Queue.InjectTo("test.v1", &transport.Message{ID: "1", Topic: topic, Body: []byte(`"m"`)}); err != nil {
 					t.Fatal(err)
 				}
-				r.send("good", "2", `"good"`)
-				elapse(10 * time.Minute)
-				if seen.of("good") != 1 || seen.of("m") != 0 {
-					t.Errorf("handled %d good and %d bad ones", seen.of("good"), seen.of("m"))
+				r.Send("good", "2", `"good"`)
+				testrig.Elapse(10 * time.Minute)
+				if seen.Of("good") != 1 || seen.Of("m") != 0 {
+					t.Errorf("handled %d good and %d bad ones", seen.Of("good"), seen.Of("m"))
 				}
 				var bad *storage.Record
-				for _, rec := range r.records() {
+				for _, rec := range r.Records() {
 					if rec.MessageID == "1" {
 						bad = rec
 					}
@@ -137,8 +138,8 @@ func TestMessageWithInvalidTopicIsStoredAsFailed(t *testing.T) {
 				if bad == nil || !bad.Final || bad.Status != storage.Failed || string(bad.Body) != `"m"` || !strings.Contains(bad.LastError, "topic") {
 					t.Errorf("row %+v, want it failed permanently, with its body", bad)
 				}
-				if len(r.callbacks()) != 1 || r.callbacks()[0].m.ID != "1" || string(r.callbacks()[0].m.Body) != `"m"` {
-					t.Errorf("%d callbacks, want one", len(r.callbacks()))
+				if len(r.Callbacks()) != 1 || r.Callbacks()[0].Message.ID != "1" || string(r.Callbacks()[0].Message.Body) != `"m"` {
+					t.Errorf("%d callbacks, want one", len(r.Callbacks()))
 				}
 			})
 		})
@@ -150,18 +151,18 @@ func TestMessageWithInvalidTopicIsStoredAsFailed(t *testing.T) {
 func TestWhatCannotBeStoredIsNotAcked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
+		var seen testrig.Tally
 		var full outage
 		queue := &watched{Queue: memqueue.New(memqueue.Config{})}
-		r := newRig(t, shared{queue: queue.Queue}, func(c *subscribe.ConsumerConfig) {
+		r := testrig.New(t, testrig.Shared{Queue: queue.Queue}, func(c *testrig.Config) {
 			c.Storage, c.Transport = full.wrap(c.Storage, errFull, "Accept"), queue
-		}, subscribe.To("t", seen.handler(""))).start()
+		}, subscribe.To("t", seen.Handler(""))).Start()
 		synctest.Wait()
 		full.on.Store(true)
 		for i := range 100 {
-			r.queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
+			r.Queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
 		}
-		elapse(30 * time.Second)
+		testrig.Elapse(30 * time.Second)
 		if acks, nacks := queue.acks.Load(), queue.nacks.Load(); acks != 0 || nacks != 0 {
 			t.Errorf("%d acks and %d nacks while nothing could be stored", acks, nacks)
 		}
@@ -169,9 +170,9 @@ func TestWhatCannotBeStoredIsNotAcked(t *testing.T) {
 			t.Errorf("%d tries in 30 s", n)
 		}
 		full.on.Store(false)
-		elapse(10 * time.Second)
+		testrig.Elapse(10 * time.Second)
 		for i := range 100 {
-			if n := seen.of(fmt.Sprint(i)); n != 1 {
+			if n := seen.Of(fmt.Sprint(i)); n != 1 {
 				t.Fatalf("message %d handled %d times, want once", i, n)
 			}
 		}
@@ -194,24 +195,24 @@ func TestWhatCannotBeStoredGoesBackAtTheStop(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				var seen tally
+				var seen testrig.Tally
 				var full outage
 				queue := &watched{Queue: memqueue.New(memqueue.Config{})}
-				r := newRig(t, shared{queue: queue.Queue}, func(c *subscribe.ConsumerConfig) {
+				r := testrig.New(t, testrig.Shared{Queue: queue.Queue}, func(c *testrig.Config) {
 					c.Storage, c.Transport = full.wrap(c.Storage, errFull, "Accept"), queue
-				}, subscribe.To("t", seen.handler(""), c.opts...))
-				stop := r.startUntil()
+				}, subscribe.To("t", seen.Handler(""), c.opts...))
+				stop := r.StartUntil()
 				synctest.Wait()
 				full.on.Store(true)
-				r.queue.Inject(&transport.Message{ID: "1", Topic: "t", Body: []byte(`"m"`)})
-				elapse(time.Second)
+				r.Queue.Inject(&transport.Message{ID: "1", Topic: "t", Body: []byte(`"m"`)})
+				testrig.Elapse(time.Second)
 				stop()
 				if queue.acks.Load() != 0 || queue.nacks.Load() != c.nacks {
 					t.Errorf("%d acks and %d nacks, want it given back", queue.acks.Load(), queue.nacks.Load())
 				}
-				newRig(t, shared{r.store, r.queue}, nil, subscribe.To("t", seen.handler(""), c.opts...)).start()
-				elapse(time.Second)
-				if seen.of("m") != 1 {
+				testrig.New(t, testrig.Shared{Store: r.Store, Queue: r.Queue}, nil, subscribe.To("t", seen.Handler(""), c.opts...)).Start()
+				testrig.Elapse(time.Second)
+				if seen.Of("m") != 1 {
 					t.Error("the next instance did not get it")
 				}
 			})
@@ -222,9 +223,9 @@ func TestWhatCannotBeStoredGoesBackAtTheStop(t *testing.T) {
 func TestAnInsertWhoseOutcomeIsUnknownIsHandledOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
+		var seen testrig.Tally
 		var calls atomic.Int32
-		r := running(t, withHooks(faultstore.Hooks{
+		r := testrig.Running(t, withHooks(faultstore.Hooks{
 			Accept: func(ctx context.Context, m faultstore.Member, recs records) (records, error) {
 				fresh, err := m.Accept(ctx, recs...)
 				if calls.Add(1)%2 == 1 { // every other reply is lost
@@ -233,13 +234,13 @@ func TestAnInsertWhoseOutcomeIsUnknownIsHandledOnce(t *testing.T) {
 				}
 				return fresh, err
 			},
-		}), subscribe.To("t", seen.handler("")))
+		}), subscribe.To("t", seen.Handler("")))
 		for i := range 5 {
-			r.send("t", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
+			r.Send("t", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
 		}
-		elapse(time.Minute)
+		testrig.Elapse(time.Minute)
 		for i := range 5 {
-			if n := seen.of(fmt.Sprint(i)); n != 1 {
+			if n := seen.Of(fmt.Sprint(i)); n != 1 {
 				t.Errorf("message %d handled %d times, want once", i, n)
 			}
 		}
@@ -249,31 +250,31 @@ func TestAnInsertWhoseOutcomeIsUnknownIsHandledOnce(t *testing.T) {
 func TestReceivingPausesWhileTheWorkersAreFull(t *testing.T) {
 	t.Parallel()
 	// With a Sharer, the surplus is stored unowned, up to the backlog limit.
-	for hide, maxRows := range map[faultstore.Interfaces]int{faultstore.Sharer: 600, 0: maxBacklog + 600} {
+	for hide, maxRows := range map[faultstore.Interfaces]int{faultstore.Sharer: 600, 0: testrig.MaxBacklog + 600} {
 		synctest.Test(t, func(t *testing.T) {
-			var seen tally
+			var seen testrig.Tally
 			release := make(chan struct{})
-			r := running(t, func(c *subscribe.ConsumerConfig) {
+			r := testrig.Running(t, func(c *testrig.Config) {
 				c.BatchSize, c.Storage = 50, faultstore.Wrap(c.Storage, faultstore.Hooks{Hide: hide})
 			}, subscribe.To("t", func(ctx context.Context, s string) error {
 				<-release
-				return seen.handler("")(ctx, s)
+				return seen.Handler("")(ctx, s)
 			}))
 			synctest.Wait()
 			const all = 5000
 			for i := range all {
-				r.queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
+				r.Queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
 			}
-			elapse(5 * time.Second)
-			if n := len(r.records()); n < 4 || n > maxRows {
+			testrig.Elapse(5 * time.Second)
+			if n := len(r.Records()); n < 4 || n > maxRows {
 				t.Errorf("%d rows while the workers are full, want at most %d, which includes a window of 512 and a batch", n, maxRows)
 			}
-			if n := r.consumer.Hand().Len(); n > 600 {
+			if n := r.Consumer.Hand().Len(); n > 600 {
 				t.Errorf("%d rows in flight while the workers are full", n)
 			}
 			close(release)
-			elapse(30 * time.Second)
-			if n := seen.kinds(); n != all {
+			testrig.Elapse(30 * time.Second)
+			if n := seen.Kinds(); n != all {
 				t.Errorf("%d of %d handled", n, all)
 			}
 		})
@@ -283,18 +284,18 @@ func TestReceivingPausesWhileTheWorkersAreFull(t *testing.T) {
 func TestReceivingResumesAfterBrokerOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		r := running(t, nil, subscribe.To("t", seen.handler("")))
+		var seen testrig.Tally
+		r := testrig.Running(t, nil, subscribe.To("t", seen.Handler("")))
 		for i := range 3 {
-			r.queue.Disconnect()
-			elapse(time.Minute)
-			r.queue.Reconnect()
-			elapse(2 * time.Second)
-			r.send("t", fmt.Sprint(i), `"m"`)
+			r.Queue.Disconnect()
+			testrig.Elapse(time.Minute)
+			r.Queue.Reconnect()
+			testrig.Elapse(2 * time.Second)
+			r.Send("t", fmt.Sprint(i), `"m"`)
 		}
-		elapse(time.Second)
-		if seen.of("m") != 3 {
-			t.Errorf("handled %d, want 3", seen.of("m"))
+		testrig.Elapse(time.Second)
+		if seen.Of("m") != 3 {
+			t.Errorf("handled %d, want 3", seen.Of("m"))
 		}
 	})
 }
@@ -302,12 +303,12 @@ func TestReceivingResumesAfterBrokerOutage(t *testing.T) {
 func TestAPanicOfTheTransportIsContained(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
+		var seen testrig.Tally
 		queue := &wild{Queue: memqueue.New(memqueue.Config{})}
-		r := newRig(t, shared{queue: queue.Queue}, func(c *subscribe.ConsumerConfig) { c.Transport = queue }, subscribe.To("t", seen.handler(""))).start()
-		r.send("t", "1", `"m"`)
-		elapse(time.Second)
-		if seen.of("m") != 1 {
+		r := testrig.New(t, testrig.Shared{Queue: queue.Queue}, func(c *testrig.Config) { c.Transport = queue }, subscribe.To("t", seen.Handler(""))).Start()
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Second)
+		if seen.Of("m") != 1 {
 			t.Error("the message was not handled")
 		}
 	})
@@ -320,15 +321,15 @@ func TestALongIDStaysTheSame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, n := range []int{255, 256, 100_000} {
 			ids := map[string]int{}
-			r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
+			r := testrig.Running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
 				info, _ := subscribe.InfoFromContext(ctx)
 				if ids[info.Message.ID]++; info.Attempt == 1 {
 					return subscribe.RetryAfter(time.Second, errors.New("not yet"))
 				}
 				return nil
 			}))
-			r.send("t", strings.Repeat("i", n), `"m"`)
-			elapse(5 * time.Second)
+			r.Send("t", strings.Repeat("i", n), `"m"`)
+			testrig.Elapse(5 * time.Second)
 			if len(ids) != 1 {
 				t.Errorf("an id of %d bytes was seen as %d ids", n, len(ids))
 			}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
@@ -31,13 +32,13 @@ func write(ctx context.Context, t *testing.T) {
 	}
 }
 
-func effects(r *rig) int { return len(r.store.Records(storage.Outbox)) }
+func effects(r *testrig.Rig) int { return len(r.Store.Records(storage.Outbox)) }
 
 func TestEffectAndSuccessAreAtomic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.Running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
 			runs++
 			write(ctx, t)
 			switch runs {
@@ -52,9 +53,9 @@ func TestEffectAndSuccessAreAtomic(t *testing.T) {
 			}
 			return nil
 		}))
-		r.send("t", "1", `"m"`)
-		elapse(time.Minute)
-		if rec := r.record(); runs != 5 || effects(r) != 1 || rec.Status != storage.Succeeded || rec.Retries != 3 {
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Minute)
+		if rec := r.Record(); runs != 5 || effects(r) != 1 || rec.Status != storage.Succeeded || rec.Retries != 3 {
 			t.Errorf("%d runs, %d effects, row %v with %d failed attempts", runs, effects(r), rec.Status, rec.Retries)
 		}
 	})
@@ -65,17 +66,17 @@ func TestEffectAfterTimeoutIsRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.Running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
 			if runs++; runs > 1 {
 				return nil
 			}
 			write(ctx, t)
-			pause(2 * time.Minute) // and pays no heed
+			testrig.Pause(2 * time.Minute) // and pays no heed
 			return nil
 		}, subscribe.Timeout(time.Minute)))
-		r.send("t", "1", `"m"`)
-		elapse(10 * time.Minute)
-		if rec := r.record(); runs != 2 || effects(r) != 0 || rec.Status != storage.Succeeded || rec.Retries != 1 || !strings.Contains(rec.LastError, "commit of the handler's transaction") {
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(10 * time.Minute)
+		if rec := r.Record(); runs != 2 || effects(r) != 0 || rec.Status != storage.Succeeded || rec.Retries != 1 || !strings.Contains(rec.LastError, "commit of the handler's transaction") {
 			t.Errorf("%d runs, %d effects, row %v with %d failed attempts, %q", runs, effects(r), rec.Status, rec.Retries, rec.LastError)
 		}
 	})
@@ -85,7 +86,7 @@ func TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs, commits := 0, 0
-		r := newRig(t, shared{}, withHooks(faultstore.Hooks{Commit: func(tx storage.Tx) error {
+		r := testrig.New(t, testrig.Shared{}, withHooks(faultstore.Hooks{Commit: func(tx storage.Tx) error {
 			switch commits++; commits {
 			case 1:
 				return errors.Join(errLost, tx.Rollback())
@@ -97,13 +98,13 @@ func TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce(t *testing.T) {
 			runs++
 			write(ctx, t)
 			return nil
-		})).start()
-		r.send("t", "1", `"m"`)
-		elapse(10 * time.Minute)
-		if rec := r.record(); runs != 2 || effects(r) != 1 || rec.Status != storage.Succeeded || rec.Retries != 1 {
+		})).Start()
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(10 * time.Minute)
+		if rec := r.Record(); runs != 2 || effects(r) != 1 || rec.Status != storage.Succeeded || rec.Retries != 1 {
 			t.Errorf("%d runs, %d effects, row %v with %d failed attempts, want 2 runs and 1 effect", runs, effects(r), rec.Status, rec.Retries)
 		}
-		if n := r.consumer.Hand().Len(); n != 0 {
+		if n := r.Consumer.Hand().Len(); n != 0 {
 			t.Errorf("%d rows still in flight", n)
 		}
 	})
@@ -116,20 +117,20 @@ func TestATransactionThatCannotBeginCostsNoAttempt(t *testing.T) {
 		var got error
 		var begins outage
 		begins.on.Store(true)
-		r := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) {
+		r := testrig.New(t, testrig.Shared{}, func(c *testrig.Config) {
 			c.Storage, c.Policy.Count = begins.wrap(c.Storage, errLost, "Begin"), 1
 		}, subscribe.To("t", func(ctx context.Context, _ string) error {
 			_, got = storage.TxFromContext(ctx)
 			return got
-		})).start()
-		r.send("t", "1", `"m"`)
-		elapse(time.Minute)
-		if rec := r.record(); !errors.Is(got, errLost) || rec.Retries != 0 || rec.Final {
+		})).Start()
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Minute)
+		if rec := r.Record(); !errors.Is(got, errLost) || rec.Retries != 0 || rec.Final {
 			t.Errorf("TxFromContext: %v; row with %d failed attempts, %q", got, rec.Retries, rec.LastError)
 		}
 		begins.on.Store(false)
-		elapse(10 * time.Second)
-		if rec := r.record(); rec.Status != storage.Succeeded || rec.Retries != 0 {
+		testrig.Elapse(10 * time.Second)
+		if rec := r.Record(); rec.Status != storage.Succeeded || rec.Retries != 0 {
 			t.Errorf("row %v with %d failed attempts, want success", rec.Status, rec.Retries)
 		}
 	})
@@ -141,15 +142,15 @@ func TestAskingForTheTransactionTooLateIsAFailedAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.Running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
 			runs++
-			pause(2 * time.Minute) // and pays no heed
+			testrig.Pause(2 * time.Minute) // and pays no heed
 			_, err := storage.TxFromContext(ctx)
 			return err
 		}, subscribe.Timeout(time.Minute), subscribe.FailedRetryCount(3)))
-		r.send("t", "1", `"m"`)
-		elapse(time.Hour)
-		if rec := r.record(); runs != 3 || !rec.Final || rec.Retries != 3 || !strings.Contains(rec.LastError, "took longer than 1m0s") {
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Hour)
+		if rec := r.Record(); runs != 3 || !rec.Final || rec.Retries != 3 || !strings.Contains(rec.LastError, "took longer than 1m0s") {
 			t.Errorf("%d runs, %d failed attempts, %q", runs, rec.Retries, rec.LastError)
 		}
 	})
@@ -169,14 +170,14 @@ func TestALongTransactionBesideOthersIsNoFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := txLimitedStore{memstore.New(memstore.Config{}), 2}
-		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage, c.TxHold = store, time.Second }, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.New(t, testrig.Shared{Store: store.Store}, func(c *testrig.Config) { c.Storage, c.TxHold = store, time.Second }, subscribe.To("t", func(ctx context.Context, _ string) error {
 			write(ctx, t)
-			pause(time.Minute)
+			testrig.Pause(time.Minute)
 			return nil
-		})).start()
-		r.send("t", "1", `"m"`)
-		elapse(2 * time.Minute)
-		if rec := r.record(); rec.Status != storage.Succeeded || rec.Retries != 0 || effects(r) != 1 {
+		})).Start()
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(2 * time.Minute)
+		if rec := r.Record(); rec.Status != storage.Succeeded || rec.Retries != 0 || effects(r) != 1 {
 			t.Errorf("row %v with %d failed attempts, %d effects, %q", rec.Status, rec.Retries, effects(r), rec.LastError)
 		}
 	})
@@ -189,19 +190,19 @@ func TestTheWaitForATransactionTakesNoTimeOfTheHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := txLimitedStore{memstore.New(memstore.Config{}), 1}
 		runs := 0
-		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage, c.Policy.Count = store, 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.New(t, testrig.Shared{Store: store.Store}, func(c *testrig.Config) { c.Storage, c.Policy.Count = store, 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
 			if _, err := storage.TxFromContext(ctx); err != nil {
 				return err
 			}
 			runs++
-			pause(900 * time.Millisecond)
+			testrig.Pause(900 * time.Millisecond)
 			return nil
-		}, subscribe.Timeout(time.Second))).start()
+		}, subscribe.Timeout(time.Second))).Start()
 		for i := range 4 {
-			r.send("t", fmt.Sprint(i), `"m"`)
+			r.Send("t", fmt.Sprint(i), `"m"`)
 		}
-		elapse(3650 * time.Millisecond)
-		for _, rec := range r.records() {
+		testrig.Elapse(3650 * time.Millisecond)
+		for _, rec := range r.Records() {
 			if rec.Status != storage.Succeeded || rec.Retries != 0 || runs != 4 {
 				t.Errorf("row %v with %d failed attempts after %d runs, %q", rec.Status, rec.Retries, runs, rec.LastError)
 			}
@@ -214,17 +215,17 @@ func TestTheHandlersOwnTimeGoesOn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var took time.Duration
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := testrig.Running(t, func(c *testrig.Config) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
 			begun := time.Now()
-			pause(600 * time.Millisecond)
+			testrig.Pause(600 * time.Millisecond)
 			write(ctx, t)
 			<-ctx.Done()
 			took = time.Since(begun)
 			return ctx.Err()
 		}, subscribe.Timeout(time.Second)))
-		r.send("t", "1", `"m"`)
-		elapse(time.Minute)
-		if rec := r.record(); took != time.Second || !rec.Final || !strings.Contains(rec.LastError, "took longer than 1s") {
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Minute)
+		if rec := r.Record(); took != time.Second || !rec.Final || !strings.Contains(rec.LastError, "took longer than 1s") {
 			t.Errorf("the context ended after %s; %q", took, rec.LastError)
 		}
 	})
@@ -244,16 +245,16 @@ func TestErrorNamesTheTimeoutThatEndedTheTransaction(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := running(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+				r := testrig.Running(t, func(c *testrig.Config) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
 					if c.writes {
 						write(ctx, t)
 					}
-					pause(c.duration)
+					testrig.Pause(c.duration)
 					return errors.New("bad connection")
 				}, subscribe.Timeout(time.Second)))
-				r.send("t", "1", `"m"`)
-				elapse(time.Minute)
-				if got := r.record().LastError; got != c.want {
+				r.Send("t", "1", `"m"`)
+				testrig.Elapse(time.Minute)
+				if got := r.Record().LastError; got != c.want {
 					t.Errorf("the stored error is %q, want %q", got, c.want)
 				}
 			})
@@ -286,18 +287,18 @@ func TestSelfBlockingHandlerEventuallyFails(t *testing.T) {
 					<-ctx.Done()
 					return ctx.Err()
 				}
-				r := newRig(t, shared{}, func(cfg *subscribe.ConsumerConfig) {
+				r := testrig.New(t, testrig.Shared{}, func(cfg *testrig.Config) {
 					cfg.Storage = withMaxTx{faultstore.Wrap(cfg.Storage, faultstore.Hooks{Before: blockBegin}), c.maxTx}
 					cfg.Policy.Count = 3
 				}, subscribe.To("t", func(ctx context.Context, _ string) error {
 					_, err := storage.TxFromContext(ctx)
 					return err
-				})).start()
-				r.send("t", "1", `"m"`)
-				elapse(10 * time.Minute)
-				rec := r.record()
-				if failed := rec.Status == storage.Failed; failed != c.final || rec.Retries != c.retries || len(r.callbacks()) > 0 != c.final {
-					t.Errorf("row %v with %d failed attempts, %d callbacks, %q", rec.Status, rec.Retries, len(r.callbacks()), rec.LastError)
+				})).Start()
+				r.Send("t", "1", `"m"`)
+				testrig.Elapse(10 * time.Minute)
+				rec := r.Record()
+				if failed := rec.Status == storage.Failed; failed != c.final || rec.Retries != c.retries || len(r.Callbacks()) > 0 != c.final {
+					t.Errorf("row %v with %d failed attempts, %d callbacks, %q", rec.Status, rec.Retries, len(r.Callbacks()), rec.LastError)
 				}
 			})
 		})
@@ -364,7 +365,7 @@ func TestHangingTransactionTimesOut(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var runs atomic.Int32
-				r := newRig(t, shared{}, func(cfg *subscribe.ConsumerConfig) {
+				r := testrig.New(t, testrig.Shared{}, func(cfg *testrig.Config) {
 					cfg.Storage, cfg.Concurrency, cfg.Policy.Interval = hangFirstTx(cfg.Storage, name == "begin"), 1, time.Second
 				}, subscribe.To("t", func(ctx context.Context, _ string) error {
 					first := runs.Add(1) == 1
@@ -376,14 +377,14 @@ func TestHangingTransactionTimesOut(t *testing.T) {
 						return nil
 					}
 					return c.end
-				})).start()
-				r.send("t", "1", `"m"`)
-				elapse(8 * time.Second)
+				})).Start()
+				r.Send("t", "1", `"m"`)
+				testrig.Elapse(8 * time.Second)
 				if n := runs.Load(); n != 1 {
 					t.Errorf("%d runs while the first has not ended", n)
 				}
-				elapse(6 * time.Second)
-				rec := r.record()
+				testrig.Elapse(6 * time.Second)
+				rec := r.Record()
 				if runs.Load() != 2 || effects(r) != 1 || rec.Status != storage.Succeeded || rec.Retries != c.retries {
 					t.Errorf("%d runs, %d effects, row %v with %d failed attempts", runs.Load(), effects(r), rec.Status, rec.Retries)
 				}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -28,7 +29,7 @@ func TestALostLeaseIsNoAttempt(t *testing.T) {
 				var heartbeats outage
 				var cause error
 				runs := 0
-				r := running(t, func(c *subscribe.ConsumerConfig) {
+				r := testrig.Running(t, func(c *testrig.Config) {
 					c.Storage = heartbeats.wrap(c.Storage, errLost, "Join", "Beat")
 					c.Policy.Count = 1
 				}, subscribe.To("t", func(ctx context.Context, _ string) error {
@@ -40,14 +41,14 @@ func TestALostLeaseIsNoAttempt(t *testing.T) {
 					cause = context.Cause(ctx)
 					return answer(ctx)
 				}))
-				r.send("t", "1", `"m"`)
-				elapse(20 * time.Second) // the lease is 15 s
-				if rec := r.record(); rec.Final || rec.Retries != 0 || len(r.callbacks()) > 0 || !errors.Is(cause, engine.ErrLeaseLost) {
-					t.Errorf("row: final %t, %d attempts; %d callbacks; cause %v", rec.Final, rec.Retries, len(r.callbacks()), cause)
+				r.Send("t", "1", `"m"`)
+				testrig.Elapse(20 * time.Second) // the lease is 15 s
+				if rec := r.Record(); rec.Final || rec.Retries != 0 || len(r.Callbacks()) > 0 || !errors.Is(cause, engine.ErrLeaseLost) {
+					t.Errorf("row: final %t, %d attempts; %d callbacks; cause %v", rec.Final, rec.Retries, len(r.Callbacks()), cause)
 				}
 				heartbeats.on.Store(false)
-				elapse(time.Minute)
-				if rec := r.record(); runs != 2 || rec.Status != storage.Succeeded || rec.Retries != 0 {
+				testrig.Elapse(time.Minute)
+				if rec := r.Record(); runs != 2 || rec.Status != storage.Succeeded || rec.Retries != 0 {
 					t.Errorf("%d runs, row %+v; want it handled in the second", runs, rec)
 				}
 			})

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -24,15 +25,15 @@ func TestHandlerThatEndsItsGoroutine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.Concurrency = 1 }, subscribe.To("t", func(context.Context, string) error {
+		r := testrig.Running(t, func(c *testrig.Config) { c.Concurrency = 1 }, subscribe.To("t", func(context.Context, string) error {
 			if runs++; runs < 3 {
 				runtime.Goexit()
 			}
 			return nil
 		}))
-		r.send("t", "1", `"m"`)
+		r.Send("t", "1", `"m"`)
 		synctest.Wait()
-		if rec := r.record(); runs != 3 || rec.Status != storage.Succeeded || rec.Retries != 2 {
+		if rec := r.Record(); runs != 3 || rec.Status != storage.Succeeded || rec.Retries != 2 {
 			t.Errorf("%d runs, row %+v; want success at the third", runs, rec)
 		}
 	})
@@ -44,13 +45,13 @@ func TestPanicsAreLoggedSeldom(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var buf bytes.Buffer // slog's handler locks it
-		r := running(t, func(c *subscribe.ConsumerConfig) {
+		r := testrig.Running(t, func(c *testrig.Config) {
 			c.Log = &ratelog.Logger{Log: slog.New(slog.NewTextHandler(&buf, nil))}
 		}, subscribe.To("t", func(context.Context, string) error { panic("ouch") }))
 		for i := range 200 {
-			r.send("t", fmt.Sprint(i), `"m"`)
+			r.Send("t", fmt.Sprint(i), `"m"`)
 		}
-		elapse(5 * time.Second)
+		testrig.Elapse(5 * time.Second)
 		if n := strings.Count(buf.String(), "handler panicked"); n != 1 && n != 2 {
 			t.Errorf("%d lines of 600 panics within a moment", n)
 		}
@@ -66,13 +67,13 @@ func (e *pointerError) Error() string { return e.text }
 func TestErrorThatPanics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 }, subscribe.To("t", func(context.Context, string) error {
+		r := testrig.Running(t, func(c *testrig.Config) { c.Policy.Count = 1 }, subscribe.To("t", func(context.Context, string) error {
 			var err *pointerError
 			return err
 		}))
-		r.send("t", "1", `"m"`)
+		r.Send("t", "1", `"m"`)
 		synctest.Wait()
-		if rec := r.record(); rec.Status != storage.Failed || rec.Retries != 1 {
+		if rec := r.Record(); rec.Status != storage.Failed || rec.Retries != 1 {
 			t.Errorf("row %+v, want one failed attempt", rec)
 		}
 	})
@@ -116,17 +117,17 @@ func TestErrorThatPanicsWhenInspected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := running(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count, c.Timeout = 1, time.Second }, subscribe.To("t", func(ctx context.Context, s string) error {
+				r := testrig.Running(t, func(c *testrig.Config) { c.Policy.Count, c.Timeout = 1, time.Second }, subscribe.To("t", func(ctx context.Context, s string) error {
 					if s == "late" {
 						<-ctx.Done()
 					}
 					return odd
 				}))
 				for _, s := range []string{"late", "at once"} {
-					r.send("t", s, `"`+s+`"`)
+					r.Send("t", s, `"`+s+`"`)
 				}
 				time.Sleep(2 * time.Second)
-				for _, rec := range r.records() {
+				for _, rec := range r.Records() {
 					if rec.Status != storage.Failed || rec.Retries != 1 {
 						t.Errorf("row %+v, want one failed attempt", rec)
 					}
@@ -140,10 +141,10 @@ func TestErrorThatPanicsWhenInspected(t *testing.T) {
 func TestRejectOfAnErrorThatPanics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := running(t, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Reject(&oddError{unwrap: true}) }))
-		r.send("t", "1", `"m"`)
+		r := testrig.Running(t, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Reject(&oddError{unwrap: true}) }))
+		r.Send("t", "1", `"m"`)
 		synctest.Wait()
-		if rec := r.record(); rec.Status != storage.Failed || !rec.Final || rec.Retries != 1 {
+		if rec := r.Record(); rec.Status != storage.Failed || !rec.Final || rec.Retries != 1 {
 			t.Errorf("row %+v, want it rejected", rec)
 		}
 	})

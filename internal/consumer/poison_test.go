@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -16,15 +17,15 @@ import (
 // mortal starts a consumer whose changes to the crash log fail while down is set.
 func mortal(t *testing.T, b *retryBroker, store *memstore.Store, down *atomic.Bool, handle func(context.Context, string) error) (stop func()) {
 	t.Helper()
-	return newRig(t, shared{store: store}, func(cfg *subscribe.ConsumerConfig) {
+	return testrig.New(t, testrig.Shared{Store: store}, func(cfg *testrig.Config) {
 		cfg.Transport = b
 		cfg.Storage = faultstore.Wrap(store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
 			if down.Load() && (c.Method == "DeleteEntry" || c.Method == "PutEntry") {
-				return errStopping
+				return testrig.ErrStopping
 			}
 			return nil
 		}})
-	}, subscribe.To("t", handle, quick())).startUntil()
+	}, subscribe.To("t", handle, quick())).StartUntil()
 }
 
 func TestADeliveryThatCrashesItsProcessIsParked(t *testing.T) {
@@ -39,11 +40,11 @@ func TestADeliveryThatCrashesItsProcessIsParked(t *testing.T) {
 			crash := make(chan struct{})
 			stop := mortal(t, b, store, &dead, func(ctx context.Context, body string) error {
 				if body == "poison" {
-					pause(time.Second)
+					testrig.Pause(time.Second)
 					dead.Store(true)
 					close(crash)
 				}
-				pause(5 * time.Second)
+				testrig.Pause(5 * time.Second)
 				return ctx.Err()
 			})
 			select {
@@ -69,15 +70,15 @@ func TestRolloutsAndOutagesParkNothing(t *testing.T) {
 		endless := func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }
 		for range 10 {
 			stop := mortal(t, b, store, &down, endless)
-			elapse(time.Minute)
+			testrig.Elapse(time.Minute)
 			stop()
 		}
 		defer mortal(t, b, store, &down, endless)()
 		for i := range 20 {
-			elapse(time.Minute)
+			testrig.Elapse(time.Minute)
 			down.Store(i >= 10)
 			b.cut()
-			elapse(5 * time.Second)
+			testrig.Elapse(5 * time.Second)
 			down.Store(false)
 		}
 		if _, parked := b.ended(); len(parked) > 0 {
@@ -91,11 +92,11 @@ func TestACountThatCannotBeDeletedIsNoCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
 		b.send("t", "1", `""`)
-		running(t, func(cfg *subscribe.ConsumerConfig) {
+		testrig.Running(t, func(cfg *testrig.Config) {
 			cfg.Transport = b
-			cfg.Storage = faultstore.Wrap(cfg.Storage, faultstore.Hooks{DeleteEntry: func(context.Context, string, string) error { return errStopping }})
+			cfg.Storage = faultstore.Wrap(cfg.Storage, faultstore.Hooks{DeleteEntry: func(context.Context, string, string) error { return testrig.ErrStopping }})
 		}, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Second) }, quick()))
-		elapse(2 * time.Minute)
+		testrig.Elapse(2 * time.Minute)
 		if _, parked := b.ended(); len(parked) > 0 {
 			t.Errorf("parked: %s", parked[0].reason)
 		}
@@ -113,14 +114,14 @@ func TestHangingSuspectDoesNotStopTheNextOne(t *testing.T) {
 		for range 2 {
 			var dead atomic.Bool
 			stop := mortal(t, b, store, &dead, endless)
-			elapse(time.Second)
+			testrig.Elapse(time.Second)
 			dead.Store(true)
 			stop()
 		}
 		starts.Store(0)
 		defer mortal(t, b, store, new(atomic.Bool), endless)()
 		for want := int32(1); want <= 2; want++ {
-			if elapse(100 * time.Second); starts.Load() != want {
+			if testrig.Elapse(100 * time.Second); starts.Load() != want {
 				t.Fatalf("%d suspects have started, want %d", starts.Load(), want)
 			}
 		}

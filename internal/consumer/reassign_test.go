@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -29,27 +30,27 @@ func TestALongBacklogIsSearchedOnlyForUnknownSubscribers(t *testing.T) {
 	t.Parallel()
 	for name, wantSearch := range map[string]bool{"old": false, "renamed": true} {
 		synctest.Test(t, func(t *testing.T) {
-			first := newRig(t, shared{}, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Name("old")))
-			stop := first.startUntil()
+			first := testrig.New(t, testrig.Shared{}, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Name("old")))
+			stop := first.StartUntil()
 			for i := range 5 {
-				first.send("t", fmt.Sprint(i), `"m"`)
+				first.Send("t", fmt.Sprint(i), `"m"`)
 			}
-			elapse(time.Second)
+			testrig.Elapse(time.Second)
 			stop()
 
 			var handled, laterPages atomic.Int64
-			store := faultstore.Wrap(listingStore{first.store, []string{"old"}}, faultstore.Hooks{
+			store := faultstore.Wrap(listingStore{first.Store, []string{"old"}}, faultstore.Hooks{
 				List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 					if p.Limit = 1; p.After != 0 {
 						laterPages.Add(1)
 					}
-					return first.store.List(ctx, f, p)
+					return first.Store.List(ctx, f, p)
 				},
 			})
-			newRig(t, shared{first.store, first.queue}, func(c *subscribe.ConsumerConfig) {
+			testrig.New(t, testrig.Shared{Store: first.Store, Queue: first.Queue}, func(c *testrig.Config) {
 				c.Storage, c.UnhandledAfter, c.AdoptInterval = store, time.Hour, time.Second
-			}, subscribe.To("t", func(context.Context, string) error { handled.Add(1); return nil }, subscribe.Name(name))).start()
-			elapse(2 * time.Minute)
+			}, subscribe.To("t", func(context.Context, string) error { handled.Add(1); return nil }, subscribe.Name(name))).Start()
+			testrig.Elapse(2 * time.Minute)
 			if searched := laterPages.Load() > 0; searched != wantSearch || handled.Load() != 5 {
 				t.Errorf("subscription %s: searched is %t, and %d of 5 messages were handled", name, searched, handled.Load())
 			}

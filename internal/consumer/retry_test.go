@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
@@ -21,22 +22,22 @@ import (
 
 // schedule lets a message fail and returns the waits between its runs, to the
 // second.
-func schedule(t *testing.T, change func(*subscribe.ConsumerConfig), last time.Duration, how func(run int) error, opts ...subscribe.Option) (waits []time.Duration, rec *storage.Record) {
+func schedule(t *testing.T, change func(*testrig.Config), last time.Duration, how func(run int) error, opts ...subscribe.Option) (waits []time.Duration, rec *storage.Record) {
 	t.Helper()
 	var at []time.Time
-	r := running(t, change, subscribe.To("t", func(context.Context, string) error {
+	r := testrig.Running(t, change, subscribe.To("t", func(context.Context, string) error {
 		at = append(at, time.Now())
 		return how(len(at))
 	}, opts...))
-	r.send("t", "1", `"m"`)
-	elapse(last)
+	r.Send("t", "1", `"m"`)
+	testrig.Elapse(last)
 	for i := 1; i < len(at); i++ {
 		waits = append(waits, at[i].Sub(at[i-1]).Truncate(time.Second))
 	}
 	if len(at) == 0 {
 		t.Fatal("the handler did not run")
 	}
-	return waits, r.record()
+	return waits, r.Record()
 }
 
 func no(int) error { return errors.New("no") }
@@ -47,26 +48,26 @@ func TestWhenAFailedMessageIsTriedAgain(t *testing.T) {
 	const m, s = time.Minute, time.Second
 	linear := func(attempt int) time.Duration { return time.Duration(attempt) * 10 * time.Second }
 	for name, c := range map[string]struct {
-		change func(*subscribe.ConsumerConfig)
+		change func(*testrig.Config)
 		how    func(int) error
 		opts   []subscribe.Option
 		want   waits
 	}{
 		"three at once, then the interval": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 5 }, no, nil, waits{0, 0, m, m},
+			func(c *testrig.Config) { c.Policy.Count = 5 }, no, nil, waits{0, 0, m, m},
 		},
 		"none at once": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count, c.Policy.Immediate = 3, 0 }, no, nil, waits{m, m},
+			func(c *testrig.Config) { c.Policy.Count, c.Policy.Immediate = 3, 0 }, no, nil, waits{m, m},
 		},
 		"one attempt is no retry": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 }, no, nil, nil,
+			func(c *testrig.Config) { c.Policy.Count = 1 }, no, nil, nil,
 		},
 		"backoff, the first ones too": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count, c.Policy.Backoff = 4, linear }, no, nil, waits{10 * s, 20 * s, 30 * s},
+			func(c *testrig.Config) { c.Policy.Count, c.Policy.Backoff = 4, linear }, no, nil, waits{10 * s, 20 * s, 30 * s},
 		},
 		"the subscription's count": {nil, no, []subscribe.Option{subscribe.FailedRetryCount(2)}, waits{0}},
 		"the subscription's interval": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 5 }, no,
+			func(c *testrig.Config) { c.Policy.Count = 5 }, no,
 			[]subscribe.Option{subscribe.FailedRetryInterval(5 * s)},
 			waits{0, 0, 5 * s, 5 * s},
 		},
@@ -74,7 +75,7 @@ func TestWhenAFailedMessageIsTriedAgain(t *testing.T) {
 			nil, no, []subscribe.Option{subscribe.RetryBackoff(linear), subscribe.FailedRetryCount(3)}, waits{10 * s, 20 * s},
 		},
 		"the subscription's interval before the bus's backoff": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count, c.Policy.Backoff = 4, linear }, no,
+			func(c *testrig.Config) { c.Policy.Count, c.Policy.Backoff = 4, linear }, no,
 			[]subscribe.Option{subscribe.FailedRetryInterval(5 * s)},
 			waits{0, 0, 5 * s},
 		},
@@ -82,17 +83,17 @@ func TestWhenAFailedMessageIsTriedAgain(t *testing.T) {
 			nil, no, []subscribe.Option{subscribe.RetryBackoff(func(attempt int) time.Duration { return min(time.Duration(1)<<(62+attempt), time.Hour) }), subscribe.FailedRetryCount(2)}, waits{m},
 		},
 		"RetryAfter counts": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 3 },
+			func(c *testrig.Config) { c.Policy.Count = 3 },
 			func(int) error { return subscribe.RetryAfter(7*s, errors.New("no")) }, nil,
 			waits{7 * s, 7 * s},
 		},
 		"RetryAfter, wrapped": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 2 },
+			func(c *testrig.Config) { c.Policy.Count = 2 },
 			func(int) error { return fmt.Errorf("x: %w", subscribe.RetryAfter(7*s, nil)) }, nil,
 			waits{7 * s},
 		},
 		"Snooze does not count": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 2 },
+			func(c *testrig.Config) { c.Policy.Count = 2 },
 			func(run int) error {
 				if run <= 5 {
 					return subscribe.Snooze(30 * s)
@@ -108,7 +109,7 @@ func TestWhenAFailedMessageIsTriedAgain(t *testing.T) {
 			return errors.New("no")
 		}, nil, waits{0}},
 		"a panic counts": {
-			func(c *subscribe.ConsumerConfig) { c.Policy.Count = 4 }, func(int) error { panic("no") }, nil, waits{0, 0, m},
+			func(c *testrig.Config) { c.Policy.Count = 4 }, func(int) error { panic("no") }, nil, waits{0, 0, m},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -145,12 +146,12 @@ func TestUnusedRetryIntervalIsLogged(t *testing.T) {
 		"a backoff":            {2, 50, []subscribe.Option{subscribe.FailedRetryCount(3), every, linear}, false},
 		"the bus's is its own": {2, 3, nil, false},
 	} {
-		cfg := newRig(t, shared{}, nil).cfg
+		cfg := testrig.New(t, testrig.Shared{}, nil).Config
 		cfg.Policy.Count, cfg.Policy.Immediate = c.count, c.immediate
-		cfg.Subscriptions = []subscribe.Subscription{subscribe.To("t", nothing, c.opts...)}
+		cfg.Subscriptions = []subscribe.Subscription{subscribe.To("t", testrig.Nothing, c.opts...)}
 		var log bytes.Buffer
 		cfg.Log = &ratelog.Logger{Log: slog.New(slog.NewTextHandler(&log, nil))}
-		_, err := subscribe.NewConsumer(cfg)
+		_, err := testrig.Build(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -189,19 +190,19 @@ func TestTimeoutEndsTheContextOfARun(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var took time.Duration
 				var cause error
-				r := running(t, func(c *subscribe.ConsumerConfig) { c.Timeout, c.Policy.Count = time.Minute, 1 },
+				r := testrig.Running(t, func(c *testrig.Config) { c.Timeout, c.Policy.Count = time.Minute, 1 },
 					subscribe.To("t", func(ctx context.Context, _ string) error {
 						begun := time.Now()
 						<-ctx.Done()
 						took, cause = time.Since(begun), context.Cause(ctx)
 						return ctx.Err()
 					}, c.opts...))
-				r.send("t", "1", `"m"`)
-				elapse(10 * time.Minute)
+				r.Send("t", "1", `"m"`)
+				testrig.Elapse(10 * time.Minute)
 				if took != c.want || !errors.Is(cause, context.DeadlineExceeded) {
 					t.Errorf("the context ended after %s with %v, want %s and a deadline", took, cause, c.want)
 				}
-				if rec := r.record(); rec.Retries != 1 || !strings.Contains(rec.LastError, "longer than "+c.want.String()) {
+				if rec := r.Record(); rec.Retries != 1 || !strings.Contains(rec.LastError, "longer than "+c.want.String()) {
 					t.Errorf("row: %d attempts, %q, want one that says which limit it was", rec.Retries, rec.LastError)
 				}
 			})
@@ -213,14 +214,14 @@ func TestASlowHandlerThatSucceedsHasSucceeded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		r := running(t, nil, subscribe.To("t", func(context.Context, string) error {
+		r := testrig.Running(t, nil, subscribe.To("t", func(context.Context, string) error {
 			runs++
-			pause(5 * time.Minute) // its lease is renewed all the while
+			testrig.Pause(5 * time.Minute) // its lease is renewed all the while
 			return nil
 		}, subscribe.Timeout(time.Minute)))
-		r.send("t", "1", `"m"`)
-		elapse(10 * time.Minute)
-		if rec := r.record(); runs != 1 || rec.Status != storage.Succeeded {
+		r.Send("t", "1", `"m"`)
+		testrig.Elapse(10 * time.Minute)
+		if rec := r.Record(); runs != 1 || rec.Status != storage.Succeeded {
 			t.Errorf("%d runs, row %v", runs, rec.Status)
 		}
 	})
@@ -238,22 +239,22 @@ func TestAShutdownIsNoAttempt(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var cause error
-				r := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+				r := testrig.New(t, testrig.Shared{}, func(c *testrig.Config) { c.Policy.Count = 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
 					<-ctx.Done()
 					cause = context.Cause(ctx)
 					return how(ctx)
 				}))
-				stop := r.startUntil()
-				r.send("t", "1", `"m"`)
-				elapse(time.Second)
+				stop := r.StartUntil()
+				r.Send("t", "1", `"m"`)
+				testrig.Elapse(time.Second)
 				stop()
-				if rec := r.record(); rec.Final || rec.Retries != 0 || rec.Takeovers != 0 || len(r.callbacks()) > 0 || !errors.Is(cause, errStopping) {
-					t.Errorf("row: final %t, %d attempts, %d takeovers; %d callbacks; cause %v", rec.Final, rec.Retries, rec.Takeovers, len(r.callbacks()), cause)
+				if rec := r.Record(); rec.Final || rec.Retries != 0 || rec.Takeovers != 0 || len(r.Callbacks()) > 0 || !errors.Is(cause, testrig.ErrStopping) {
+					t.Errorf("row: final %t, %d attempts, %d takeovers; %d callbacks; cause %v", rec.Final, rec.Retries, rec.Takeovers, len(r.Callbacks()), cause)
 				}
-				var done tally
-				newRig(t, shared{r.store, r.queue}, nil, subscribe.To("t", done.handler(""))).start()
-				elapse(time.Second)
-				if done.of("m") != 1 {
+				var done testrig.Tally
+				testrig.New(t, testrig.Shared{Store: r.Store, Queue: r.Queue}, nil, subscribe.To("t", done.Handler(""))).Start()
+				testrig.Elapse(time.Second)
+				if done.Of("m") != 1 {
 					t.Error("the next instance did not handle the message")
 				}
 			})
@@ -267,15 +268,15 @@ func TestSnoozeClearsARowOfADeadInstance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var runs, before atomic.Int32
-		var r *rig
-		r = newRig(t, shared{}, nil, subscribe.To("t", func(context.Context, string) error {
+		var r *testrig.Rig
+		r = testrig.New(t, testrig.Shared{}, nil, subscribe.To("t", func(context.Context, string) error {
 			if runs.Add(1) == 1 {
-				before.Store(int32(r.record().Takeovers)) //nolint:gosec // 5 at most
+				before.Store(int32(r.Record().Takeovers)) //nolint:gosec // 5 at most
 				return subscribe.Snooze(time.Minute)
 			}
 			return nil
 		}))
-		dead, err := r.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: 15 * time.Second})
+		dead, err := r.Store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: 15 * time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -283,13 +284,13 @@ func TestSnoozeClearsARowOfADeadInstance(t *testing.T) {
 		if _, err := dead.Accept(t.Context(), rec); err != nil { // and it is never heard of again
 			t.Fatal(err)
 		}
-		r.start()
-		elapse(30 * time.Second)
-		if got := r.record(); runs.Load() != 1 || before.Load() < 1 || got.Takeovers != 0 || got.Retries != 0 || got.Final || got.Status != storage.Scheduled {
+		r.Start()
+		testrig.Elapse(30 * time.Second)
+		if got := r.Record(); runs.Load() != 1 || before.Load() < 1 || got.Takeovers != 0 || got.Retries != 0 || got.Final || got.Status != storage.Scheduled {
 			t.Errorf("after Snooze: %d runs, takeovers %d then %d, %d failed attempts, %v", runs.Load(), before.Load(), got.Takeovers, got.Retries, got.Status)
 		}
-		elapse(time.Minute)
-		if got := r.record(); runs.Load() != 2 || got.Status != storage.Succeeded || got.Retries != 0 {
+		testrig.Elapse(time.Minute)
+		if got := r.Record(); runs.Load() != 2 || got.Status != storage.Succeeded || got.Retries != 0 {
 			t.Errorf("at last: %d runs, %v, %d failed attempts", runs.Load(), got.Status, got.Retries)
 		}
 	})

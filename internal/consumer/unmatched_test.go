@@ -2,11 +2,13 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/internal/testkit/testenv"
@@ -16,51 +18,42 @@ import (
 )
 
 // tenMinutes is a shorter UnhandledAfter, as minutes are work for a bubble, too.
-func tenMinutes(c *subscribe.ConsumerConfig) { c.UnhandledAfter = 10 * time.Minute }
-
-// inject puts a message into the queue of group test, whether anybody there
-// subscribes to its topic or not.
-func (r *rig) inject(topic, id, body string) {
-	r.t.Helper()
-	if err := r.queue.InjectTo("test.v1", &transport.Message{ID: id, Topic: topic, Body: []byte(body)}); err != nil {
-		r.t.Fatal(err)
-	}
-}
+func tenMinutes(c *testrig.Config) { c.UnhandledAfter = 10 * time.Minute }
 
 // A rolling upgrade: the old instance receives what only the new one can handle.
 func TestInstanceWithSubscriptionMatchesRowOfAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		old := running(t, tenMinutes, subscribe.To("known", seen.handler("")))
+		var seen testrig.Tally
+		old := testrig.Running(t, tenMinutes, subscribe.To("known", seen.Handler("")))
 		synctest.Wait()
 		for i := range 250 {
-			old.inject("new.topic", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
+			old.Inject("new.topic", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
 		}
-		elapse(2 * time.Minute)
-		for _, rec := range old.records() {
+		testrig.Elapse(2 * time.Minute)
+		for _, rec := range old.Records() {
 			if rec.Final || rec.Subscriber != "" {
 				t.Fatalf("a row that waits is %v, final %t, of subscriber %q", rec.Status, rec.Final, rec.Subscriber)
 			}
 		}
-		elapse(7 * time.Minute)
-		newRig(t, shared{old.store, old.queue}, tenMinutes,
-			subscribe.To("known", seen.handler("")),
-			subscribe.To("new.*", seen.handler("one ")),
-			subscribe.To("#", seen.handler("two ")),
-			subscribe.To("other", seen.handler("three "))).start()
-		elapse(time.Minute)
+		testrig.Elapse(7 * time.Minute)
+		testrig.New(t, testrig.Shared{Store: old.Store, Queue: old.Queue}, tenMinutes,
+			subscribe.To("known", seen.Handler("")),
+			subscribe.To("new.*", seen.Handler("one ")),
+			subscribe.To("#", seen.Handler("two ")),
+			subscribe.To("other", seen.Handler("three "))).Start()
+		testrig.Elapse(time.Minute)
 		for i := range 250 {
-			if one, two := seen.of(fmt.Sprint("one ", i)), seen.of(fmt.Sprint("two ", i)); one != 1 || two != 1 {
+			if one, two := seen.Of(fmt.Sprint("one ", i)), seen.Of(fmt.Sprint("two ", i)); one != 1 || two != 1 {
 				t.Fatalf("message %d handled %d and %d times, want once by each that matches", i, one, two)
 			}
 		}
-		if n := len(old.records()); n != 500 || seen.kinds() != 500 {
-			t.Errorf("%d rows, %d kinds of runs, want 500", n, seen.kinds())
+		if n := len(old.Records()); n != 500 || seen.Kinds() != 500 {
+			t.Errorf("%d rows, %d kinds of runs, want 500", n, seen.Kinds())
 		}
-		elapse(15 * time.Minute)
-		if len(old.callbacks()) > 0 {
-			t.Errorf("%d messages failed, want none", len(old.callbacks()))
+		testrig.Elapse(15 * time.Minute)
+		if len(old.Callbacks()) > 0 {
+			t.Errorf("%d messages failed, want none", len(old.Callbacks()))
 		}
 	})
 }
@@ -68,19 +61,19 @@ func TestInstanceWithSubscriptionMatchesRowOfAnother(t *testing.T) {
 func TestSeveralInstancesMatchAMessageOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		old := running(t, tenMinutes, subscribe.To("known", seen.handler("")))
+		var seen testrig.Tally
+		old := testrig.Running(t, tenMinutes, subscribe.To("known", seen.Handler("")))
 		synctest.Wait()
 		for i := range 100 {
-			old.inject("new", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
+			old.Inject("new", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		for range 3 {
-			newRig(t, shared{old.store, old.queue}, tenMinutes, subscribe.To("new", seen.handler(""))).start()
+			testrig.New(t, testrig.Shared{Store: old.Store, Queue: old.Queue}, tenMinutes, subscribe.To("new", seen.Handler(""))).Start()
 		}
-		elapse(time.Minute)
+		testrig.Elapse(time.Minute)
 		for i := range 100 {
-			if n := seen.of(fmt.Sprint(i)); n != 1 {
+			if n := seen.Of(fmt.Sprint(i)); n != 1 {
 				t.Errorf("message %d handled %d times, want once", i, n)
 			}
 		}
@@ -90,22 +83,22 @@ func TestSeveralInstancesMatchAMessageOnce(t *testing.T) {
 func TestUnmatchedRowFailsAfterUnhandledAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		r := running(t, tenMinutes, subscribe.To("known", seen.handler("")))
+		var seen testrig.Tally
+		r := testrig.Running(t, tenMinutes, subscribe.To("known", seen.Handler("")))
 		synctest.Wait()
-		r.inject("unknown", "1", `"m"`)
-		elapse(9 * time.Minute)
-		if rec := r.record(); rec.Final || len(r.callbacks()) > 0 {
+		r.Inject("unknown", "1", `"m"`)
+		testrig.Elapse(9 * time.Minute)
+		if rec := r.Record(); rec.Final || len(r.Callbacks()) > 0 {
 			t.Fatalf("the row is final after 9 minutes: %s", rec.LastError)
 		}
-		elapse(2 * time.Minute)
-		rec := r.record()
+		testrig.Elapse(2 * time.Minute)
+		rec := r.Record()
 		if !rec.Final || rec.Status != storage.Failed || rec.Retries != 0 || string(rec.Body) != `"m"` || rec.LastError != "no subscription takes it" {
 			t.Errorf("row: final %t, %v, %d attempts, body %s, %q", rec.Final, rec.Status, rec.Retries, rec.Body, rec.LastError)
 		}
-		elapse(15 * time.Minute)
-		if len(r.callbacks()) != 1 || r.callbacks()[0].m.Topic != "unknown" || r.callbacks()[0].m.ID != "1" {
-			t.Errorf("%d callbacks, want one", len(r.callbacks()))
+		testrig.Elapse(15 * time.Minute)
+		if len(r.Callbacks()) != 1 || r.Callbacks()[0].Message.Topic != "unknown" || r.Callbacks()[0].Message.ID != "1" {
+			t.Errorf("%d callbacks, want one", len(r.Callbacks()))
 		}
 	})
 }
@@ -115,21 +108,21 @@ func TestUnmatchedRowFailsAfterUnhandledAfter(t *testing.T) {
 func TestUnhandledAfterCountsFromTheStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		first := newRig(t, shared{}, tenMinutes, subscribe.To("known", seen.handler("")))
-		stop := first.startUntil()
+		var seen testrig.Tally
+		first := testrig.New(t, testrig.Shared{}, tenMinutes, subscribe.To("known", seen.Handler("")))
+		stop := first.StartUntil()
 		synctest.Wait()
-		first.inject("unknown", "1", `"m"`)
-		elapse(time.Second)
+		first.Inject("unknown", "1", `"m"`)
+		testrig.Elapse(time.Second)
 		stop()
-		elapse(time.Hour)
-		second := newRig(t, shared{first.store, first.queue}, tenMinutes, subscribe.To("known", seen.handler(""))).start()
-		elapse(5 * time.Minute)
-		if rec := second.record(); rec.Final {
+		testrig.Elapse(time.Hour)
+		second := testrig.New(t, testrig.Shared{Store: first.Store, Queue: first.Queue}, tenMinutes, subscribe.To("known", seen.Handler(""))).Start()
+		testrig.Elapse(5 * time.Minute)
+		if rec := second.Record(); rec.Final {
 			t.Fatal("the row is final 5 minutes after the start")
 		}
-		elapse(6 * time.Minute)
-		if rec := second.record(); !rec.Final {
+		testrig.Elapse(6 * time.Minute)
+		if rec := second.Record(); !rec.Final {
 			t.Error("the row is not final 10 minutes after the start")
 		}
 	})
@@ -139,24 +132,24 @@ func TestUnhandledAfterCountsFromTheStart(t *testing.T) {
 func TestARowOfARemovedSubscriptionEndsAfterUnhandledAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		first := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1000 },
+		var seen testrig.Tally
+		first := testrig.New(t, testrig.Shared{}, func(c *testrig.Config) { c.Policy.Count = 1000 },
 			subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Name("removed")))
-		stop := first.startUntil()
-		first.send("t", "1", `"m"`)
-		elapse(time.Second)
+		stop := first.StartUntil()
+		first.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Second)
 		stop()
-		second := newRig(t, shared{first.store, first.queue}, tenMinutes, subscribe.To("other", seen.handler(""), subscribe.Name("added"))).start()
-		elapse(9 * time.Minute)
-		if rec := second.record(); rec.Final {
+		second := testrig.New(t, testrig.Shared{Store: first.Store, Queue: first.Queue}, tenMinutes, subscribe.To("other", seen.Handler(""), subscribe.Name("added"))).Start()
+		testrig.Elapse(9 * time.Minute)
+		if rec := second.Record(); rec.Final {
 			t.Fatal("the row is final too early")
 		}
-		elapse(3 * time.Minute)
-		if rec := second.record(); !rec.Final || rec.LastError != "no subscription takes it" || rec.Subscriber != "removed" {
+		testrig.Elapse(3 * time.Minute)
+		if rec := second.Record(); !rec.Final || rec.LastError != "no subscription takes it" || rec.Subscriber != "removed" {
 			t.Errorf("row: final %t, %q", rec.Final, rec.LastError)
 		}
-		if len(second.callbacks()) != 1 || seen.kinds() != 0 {
-			t.Errorf("%d callbacks, %d runs, want one and none", len(second.callbacks()), seen.kinds())
+		if len(second.Callbacks()) != 1 || seen.Kinds() != 0 {
+			t.Errorf("%d callbacks, %d runs, want one and none", len(second.Callbacks()), seen.Kinds())
 		}
 	})
 }
@@ -165,16 +158,16 @@ func TestARowOfARemovedSubscriptionEndsAfterUnhandledAfter(t *testing.T) {
 func TestRowsOfOtherGroupsAreLeftAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		first := newRig(t, shared{}, tenMinutes, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Group("other")))
-		stop := first.startUntil()
-		first.send("t", "1", `"m"`)
-		elapse(time.Second)
+		var seen testrig.Tally
+		first := testrig.New(t, testrig.Shared{}, tenMinutes, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Group("other")))
+		stop := first.StartUntil()
+		first.Send("t", "1", `"m"`)
+		testrig.Elapse(time.Second)
 		stop()
-		second := newRig(t, shared{first.store, first.queue}, tenMinutes, subscribe.To("t", seen.handler(""))).start()
-		elapse(30 * time.Minute)
-		if rec := second.record(); rec.Final || len(second.callbacks()) > 0 || seen.kinds() > 0 {
-			t.Errorf("the row of another group: final %t, %d callbacks, %d runs", rec.Final, len(second.callbacks()), seen.kinds())
+		second := testrig.New(t, testrig.Shared{Store: first.Store, Queue: first.Queue}, tenMinutes, subscribe.To("t", seen.Handler(""))).Start()
+		testrig.Elapse(30 * time.Minute)
+		if rec := second.Record(); rec.Final || len(second.Callbacks()) > 0 || seen.Kinds() > 0 {
+			t.Errorf("the row of another group: final %t, %d callbacks, %d runs", rec.Final, len(second.Callbacks()), seen.Kinds())
 		}
 	})
 }
@@ -183,33 +176,33 @@ func TestRowsOfOtherGroupsAreLeftAlone(t *testing.T) {
 func TestAnOldBacklogThatMatchesIsHandledNotEnded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		old := newRig(t, shared{}, nil, subscribe.To("known", seen.handler("")))
-		stop := old.startUntil()
+		var seen testrig.Tally
+		old := testrig.New(t, testrig.Shared{}, nil, subscribe.To("known", seen.Handler("")))
+		stop := old.StartUntil()
 		synctest.Wait()
 		all := testenv.Sized(4500, 2500)
 		for i := range all {
-			old.inject("new", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
+			old.Inject("new", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
 		}
-		elapse(5 * time.Second)
+		testrig.Elapse(5 * time.Second)
 		stop()
-		second := newRig(t, shared{old.store, old.queue}, func(c *subscribe.ConsumerConfig) { c.UnhandledAfter = time.Second }, subscribe.To("new", seen.handler(""))).start()
-		elapse(time.Minute)
-		if n := len(second.callbacks()); n > 0 || seen.kinds() != all {
-			t.Errorf("%d messages ended as if they had no subscription, %d of %d handled", n, seen.kinds(), all)
+		second := testrig.New(t, testrig.Shared{Store: old.Store, Queue: old.Queue}, func(c *testrig.Config) { c.UnhandledAfter = time.Second }, subscribe.To("new", seen.Handler(""))).Start()
+		testrig.Elapse(time.Minute)
+		if n := len(second.Callbacks()); n > 0 || seen.Kinds() != all {
+			t.Errorf("%d messages ended as if they had no subscription, %d of %d handled", n, seen.Kinds(), all)
 		}
 	})
 }
 
 // wantOneCallbackEach checks that there was one for each of n messages.
-func (r *rig) wantOneCallbackEach(n int) {
-	r.t.Helper()
+func wantOneCallbackEach(t *testing.T, r *testrig.Rig, n int) {
+	t.Helper()
 	made := map[string]int{}
-	for _, f := range r.callbacks() {
-		made[f.m.ID]++
+	for _, f := range r.Callbacks() {
+		made[f.Message.ID]++
 	}
-	if len(made) != n || len(r.callbacks()) != n {
-		r.t.Errorf("%d callbacks for %d messages, want one for each of %d", len(r.callbacks()), len(made), n)
+	if len(made) != n || len(r.Callbacks()) != n {
+		t.Errorf("%d callbacks for %d messages, want one for each of %d", len(r.Callbacks()), len(made), n)
 	}
 }
 
@@ -218,25 +211,25 @@ func (r *rig) wantOneCallbackEach(n int) {
 func TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		first := newRig(t, shared{}, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Name("removed")))
-		stop := first.startUntil()
+		var seen testrig.Tally
+		first := testrig.New(t, testrig.Shared{}, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Name("removed")))
+		stop := first.StartUntil()
 		const all = 200
 		for i := range all {
-			first.send("t", fmt.Sprint(i), `"m"`)
+			first.Send("t", fmt.Sprint(i), `"m"`)
 		}
-		elapse(time.Second)
+		testrig.Elapse(time.Second)
 		stop()
-		second := newRig(t, shared{first.store, first.queue}, func(c *subscribe.ConsumerConfig) {
+		second := testrig.New(t, testrig.Shared{Store: first.Store, Queue: first.Queue}, func(c *testrig.Config) {
 			c.UnhandledAfter, c.AdoptInterval = time.Minute, time.Second
 			made := c.Callback
 			c.Callback = func(ctx context.Context, rec *storage.Record, m *transport.Message) {
 				made(ctx, rec, m)
-				pause(time.Second)
+				testrig.Pause(time.Second)
 			}
-		}, subscribe.To("other", seen.handler(""))).start()
-		elapse(10 * time.Minute)
-		second.wantOneCallbackEach(all)
+		}, subscribe.To("other", seen.Handler(""))).Start()
+		testrig.Elapse(10 * time.Minute)
+		wantOneCallbackEach(t, second, all)
 	})
 }
 
@@ -246,26 +239,26 @@ func TestAFloodOfFaultsWaitsInTheTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		var seen tally
-		r := running(t, func(c *subscribe.ConsumerConfig) {
+		var seen testrig.Tally
+		r := testrig.Running(t, func(c *testrig.Config) {
 			made := c.Callback
 			c.Callback = func(ctx context.Context, rec *storage.Record, m *transport.Message) {
 				made(ctx, rec, m)
 				<-release
 			}
-		}, subscribe.To("t", seen.handler("")))
+		}, subscribe.To("t", seen.Handler("")))
 		synctest.Wait()
 		const all = 1000
 		for i := range all {
-			r.inject("", fmt.Sprint(i), "x")
+			r.Inject("", fmt.Sprint(i), "x")
 		}
-		elapse(10 * time.Second)
-		if n := r.consumer.InWork(); n > 101 || len(r.records()) != all {
-			t.Errorf("%d messages in memory, %d in the table", n, len(r.records()))
+		testrig.Elapse(10 * time.Second)
+		if n := r.Consumer.InWork(); n > 101 || len(r.Records()) != all {
+			t.Errorf("%d messages in memory, %d in the table", n, len(r.Records()))
 		}
 		close(release)
-		elapse(time.Minute)
-		r.wantOneCallbackEach(all)
+		testrig.Elapse(time.Minute)
+		wantOneCallbackEach(t, r, all)
 	})
 }
 
@@ -273,10 +266,10 @@ func TestAFloodOfFaultsWaitsInTheTable(t *testing.T) {
 func TestARowThatCannotBeSplitHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		r := newRig(t, shared{}, nil, subscribe.To("known", seen.handler("")))
+		var seen testrig.Tally
+		r := testrig.New(t, testrig.Shared{}, nil, subscribe.To("known", seen.Handler("")))
 		unmatched := func(name string) {
-			m, err := r.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Second})
+			m, err := r.Store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Second})
 			if err == nil {
 				_, err = m.Accept(t.Context(), &storage.Record{ID: ids.New(), Version: "v1", Group: "test", Topic: "new." + name, MessageID: name, Body: []byte(`"m"`)})
 			}
@@ -285,23 +278,23 @@ func TestARowThatCannotBeSplitHoldsUpNoOther(t *testing.T) {
 			}
 		}
 		unmatched("bad")
-		newRig(t, shared{r.store, r.queue}, func(c *subscribe.ConsumerConfig) {
+		testrig.New(t, testrig.Shared{Store: r.Store, Queue: r.Queue}, func(c *testrig.Config) {
 			c.UnhandledAfter = time.Minute
 			c.Storage = faultstore.Wrap(c.Storage, faultstore.Hooks{
-				Split: func(ctx context.Context, m faultstore.Member, row *storage.Record, into records) (records, error) {
+				Split: func(ctx context.Context, m faultstore.Member, row *storage.Record, into []*storage.Record) ([]*storage.Record, error) {
 					if row.Topic == "new.bad" {
-						return nil, errFull
+						return nil, errors.New("disk full")
 					}
 					return m.Split(ctx, row, into...)
 				},
 			})
-		}, subscribe.To("new.*", seen.handler(""))).start()
+		}, subscribe.To("new.*", seen.Handler(""))).Start()
 		for range 3 {
-			elapse(2 * time.Minute)
-			unmatched(fmt.Sprint("good", seen.of(`m`)))
+			testrig.Elapse(2 * time.Minute)
+			unmatched(fmt.Sprint("good", seen.Of(`m`)))
 		}
-		elapse(time.Minute)
-		if n := seen.of("m"); n != 3 {
+		testrig.Elapse(time.Minute)
+		if n := seen.Of("m"); n != 3 {
 			t.Errorf("%d of 3 messages beside it were handled", n)
 		}
 	})

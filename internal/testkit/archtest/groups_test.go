@@ -18,7 +18,7 @@ func groups() []row {
 		{pkg: "internal/monitor/*", ours: []string{".", "operator", "processor", "storage", "transport"}},
 		{
 			pkg: "internal/consumer/*", ours: append([]string{"storage", "transport"}, codecs...),
-			testOurs: []string{"subscribe", "processor", "storage/memstore", "transport/memqueue"},
+			testOurs: []string{"subscribe", "processor", "storage/memstore", "transport/memqueue", inboxRig},
 		},
 		{pkg: "internal/schedule/*", ours: []string{"storage"}},
 		{pkg: "internal/engine/*", ours: []string{"storage", "transport"}, testOurs: []string{"storage/memstore"}},
@@ -63,7 +63,7 @@ func groupRows() []row {
 
 // supportsTests reports whether a package's ordinary files may import testkit.
 func supportsTests(pkg string) bool {
-	suites := []string{"storage/storagetest", "transport/transporttest", "idempotency/trackertest", "storage/internal/sqltest", "cap/internal/testrig"}
+	suites := []string{"storage/storagetest", "transport/transporttest", "idempotency/trackertest", "storage/internal/sqltest", "cap/internal/testrig", inboxRig}
 	return strings.HasPrefix(pkg, testkit) || slices.Contains(suites, pkg)
 }
 

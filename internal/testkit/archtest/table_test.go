@@ -80,6 +80,7 @@ func table() []row {
 		// adapters, which import no module of others.
 		engine("subscribe", "consumer"),
 		engine("processor", "engine"),
+		{pkg: inboxRig, ours: downFrom("consumer", "subscribe", "processor", "storage", "transport", "storage/memstore", "transport/memqueue")},
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		{pkg: "cap/internal/bustest", testOurs: []string{"*"}},

@@ -80,6 +80,10 @@ func TestViolationsAreReported(t *testing.T) {
 			"internal/engine/unroutable", "unroutable.go", module + "/internal/consumer/limit",
 			[]string{"internal/engine/unroutable may not import internal/consumer/limit"},
 		},
+		"part of the inbox engine to the test rig": {
+			"internal/consumer/direct", "session.go", module + "/" + inboxRig,
+			[]string{"internal/consumer/direct may not import " + inboxRig},
+		},
 		"part of sqltx to a higher part": {
 			"internal/sqltx/pool/txlimit", "slots.go", module + "/internal/sqltx/tx/txsession",
 			[]string{"internal/sqltx/pool/txlimit may not import internal/sqltx/tx/txsession"},
