@@ -269,7 +269,7 @@ func moreGuarantees() []guarantee {
 		}),
 	}, {
 		title:   "One callback for a failure",
-		bus:     []string{"cap/internal/enginetest.TestExactlyOneCallbackForEachFailure", "cap/internal/enginetest.TestPendingCallbacksSurviveStop", "cap/internal/enginetest.TestAnOutageOfTheDatabaseRepeatsNoCallback", "internal/consumer.TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackCancelledByStopStaysPending"},
+		bus:     []string{"cap/internal/enginetest.TestExactlyOneCallbackForEachFailure", "cap/internal/enginetest.TestPendingCallbacksSurviveStop", "cap/internal/enginetest.TestAnOutageOfTheDatabaseRepeatsNoCallback", "internal/consumer/rollout.TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackCancelledByStopStaysPending"},
 		storage: stored("settle/fail-callback", "takeover/callback-pending", "purge/callback-pending"),
 	}}
 }
