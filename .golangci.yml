@@ -89,8 +89,8 @@ linters:
       - path: ^(cap|internal)/
         linters: [staticcheck]
         text: "SA1019: .*processor\\."
-      # The consumer's tests use the deprecated wiring of package subscribe, which keeps it tested.
-      - path: ^internal/consumer/.*_test\.go$
+      # A test of the frozen facade uses the deprecated wiring of package subscribe, which keeps it tested.
+      - path: ^internal/consumer/frozen/.*_test\.go$
         linters: [staticcheck]
         text: "SA1019: .*subscribe\\."
       # These are deprecated for applications; other packages of the library need them.
