@@ -63,33 +63,36 @@ func (rt *Runner) Conflicts() Conflicts {
 
 // attemptInTurn makes an attempt, in a turn if any task needs one. It reports a conflict if mayRepeat allows that.
 func (j *job) attemptInTurn(next, work context.Context, tasks []*task, mayRepeat func() bool) (conflict bool) {
-	contention := j.rt.contention
-	var turn context.Context
-	if slices.ContainsFunc(tasks, (*task).needsTurn) {
-		var endTurn func()
-		turn, endTurn = contention.awaitTurn(next)
-		defer endTurn()
+	if !slices.ContainsFunc(tasks, (*task).needsTurn) {
+		return j.attempt(next, work, tasks, mayRepeat) != nil
 	}
+	turn, endTurn := j.rt.contention.awaitTurn(next)
+	defer endTurn()
+	cause := j.attempt(next, work, tasks, mayRepeat)
+	if dberror.Postgres(cause) == postgresDeadlock {
+		// The rivals may have the turns of other instances, and need time without this one to finish.
+		backoff.Sleep(turn, rand.N(maxTurn)) //nolint:gosec // jitter
+	}
+	return cause != nil
+}
+
+// attempt makes an attempt. If a conflict requires another, it counts and returns that.
+func (j *job) attempt(next, work context.Context, tasks []*task, mayRepeat func() bool) (conflict error) {
+	contention := j.rt.contention
 	a := j.start(next, work, tasks)
 	begun := time.Now()
 	successes := contention.successes.Load()
 	if a == nil || !a.run(mayRepeat()) { //nolint:contextcheck // the attempt has the contexts
-		return false
+		return nil
 	}
-	if !j.rt.preventsProgress(a.conflict, contention.successes.Load() > successes) {
-		return true
+	if j.rt.preventsProgress(a.conflict, contention.successes.Load() > successes) {
+		contention.count.Add(1)
+		contention.lost.Add(int64(time.Since(begun)))
+		for _, t := range tasks {
+			t.conflicts++
+		}
 	}
-	took := time.Since(begun)
-	contention.count.Add(1)
-	contention.lost.Add(int64(took))
-	for _, t := range tasks {
-		t.conflicts++
-	}
-	if turn != nil && dberror.Postgres(a.conflict) == postgresDeadlock {
-		// The rivals may have the turns of other instances, and need time without this one to finish.
-		backoff.Sleep(turn, rand.N(maxTurn)) //nolint:gosec // jitter
-	}
-	return true
+	return a.conflict
 }
 
 // preventsProgress reports whether a conflict counts towards turns. One that lets its rival finish does not, because
