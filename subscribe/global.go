@@ -17,8 +17,8 @@ const (
 // Retries count, and a batch is one start. A message that does not reach the handler is none.
 // The starts may come in a burst; for an even pace, choose a short interval.
 //
-// Messages wait in the inbox, at no attempt and without holding up other subscriptions. The
-// limit belongs to the group and name, and holds once every instance has it.
+// Messages wait in the inbox, which does not count as an attempt and holds up no other subscription.
+// The limit belongs to the group and name, and holds once every instance has it.
 func RateLimit(n int, interval time.Duration) Option {
 	return func(s *Subscription) {
 		s.check(n > 0 && n <= maxRate, fmt.Sprintf("RateLimit: %d is not between 1 and %d", n, maxRate))
@@ -29,8 +29,8 @@ func RateLimit(n int, interval time.Duration) Option {
 
 // GlobalConcurrency allows at most n running calls of the handler, in all instances together.
 // It is also the default of Concurrency. If an instance cannot renew its permits for
-// Options.FallbackWindow, the contexts of its calls end, at no attempt. Otherwise it is like
-// RateLimit, with which it can be combined.
+// Options.FallbackWindow, the contexts of its calls end, which does not count as an attempt.
+// Otherwise it is like RateLimit, with which it can be combined.
 func GlobalConcurrency(n int) Option {
 	return func(s *Subscription) {
 		s.check(n > 0 && n <= MaxConcurrency, fmt.Sprintf("GlobalConcurrency: %d is not between 1 and %d", n, MaxConcurrency))

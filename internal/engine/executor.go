@@ -129,7 +129,7 @@ type Executor struct {
 
 	cfg       Config
 	recorder  *recorder
-	onSettled func(r *Row, o storage.Outcome, stored bool) // d.settled, bound once
+	onSettled func(r *Row, o storage.Outcome, stored bool) // Executor.settled, bound once
 	gate      gate
 	callbacks callbacks
 
@@ -405,7 +405,7 @@ func (e *Executor) Done(r *Row) {
 	e.final(r)
 }
 
-// Release returns an unstarted or interrupted row to the table, at no attempt.
+// Release returns an unstarted or interrupted row to the table. That does not count as an attempt.
 func (e *Executor) Release(r *Row) {
 	if e.gate.unclaim(r) {
 		e.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})

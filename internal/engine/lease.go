@@ -365,7 +365,7 @@ func (r *Renewer) set(lease *Lease) {
 	r.change()
 }
 
-// change wakes the waiters. k.mu must be held.
+// change wakes the waiters. r.mu must be held.
 func (r *Renewer) change() {
 	close(r.changed)
 	r.changed = make(chan struct{})
