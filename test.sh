@@ -48,9 +48,8 @@ debian_packages() {
 		apt-get install -y -qq --no-install-recommends "$@" </dev/null
 }
 
-# main_packages prints the packages of a plain ./test.sh, and other_packages the rest of the root
-# module. Neither needs a dependency downloaded.
-others='^./(cmd|cap/capotel|idempotency/(redis|nats)tracker|internal/(cli|remoting|sqltx/driver/mysqlpool|testkit/(archtest|cmd|simulation))'
+# main_packages prints the packages of a plain ./test.sh, and other_packages the rest of the root module.
+others='^./(cmd|cap/capotel|idempotency/redistracker|internal/(cli|remoting|sqltx/driver/mysqlpool|testkit/(archtest|cmd|simulation))'
 others+='|examples/(brokers|cqrs|hello|idempotent|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)'
 others+='|storage/(mongodb|mysql|pgxstore|pgxtx|sqlite|storagetest)|transport/(kafka|nats|redis|rocketmq|sqs|sqlqueue/mysqlqueue))(/|$)|^./codec$'
 packages() {
@@ -243,7 +242,7 @@ if [[ $backends ]]; then
 	root+=($(other_packages)) integration+=(./...)
 elif [[ ! $selected && ${GOCAP_FULL:-} != 1 ]] && ((${#root[@]} == 0)); then
 	root=($(main_packages))
-	of=" of ${#root[@]}" services=(bin/services -main)
+	of=" of ${#root[@]}" services=(bin/main-services -main)
 fi
 report=cat
 if [[ $backends || $of ]] && ((${#flags[@]} == 0)); then
@@ -285,7 +284,7 @@ add_packages() {
 	((${#raced[@]} == 0)) || add "$directory" "${main[@]}" "${detector[@]}" "-skip=$skip" "${raced[@]}"
 }
 
-# add_bus runs the part bus at full size without the race detector. .ci/run has already run its short
+# add_bus runs the part bus at full size without the race detector. ".ci/run race" runs its short
 # tests with the race detector, so only the others run again with it, on small workloads.
 add_bus() {
 	local package names
@@ -349,11 +348,22 @@ if [[ $only_pulsar ]]; then
 fi
 [[ ${GOCAP_FULL:-} != 1 || $selected ]] || add . ./test.sh -part timed
 
+# compile_meanwhile COMMAND...: compiles the tests while the servers are installed and started, and then runs the
+# command. That waits for the end of its input. go test reports any error of the compiler again.
+compile_meanwhile() {
+	{ go list -e -export -test -f '{{""}}' "${root[@]}" 2>/dev/null || true; } |
+		"${services[@]}" bash -c 'cat >/dev/null; exec "$@"' test.sh "$@"
+}
+
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
 if [[ " ${flags[*]-} " != *" -short "* && $part != bus ]]; then # these tests need no server
 	echo "test.sh: building, and starting the servers; with empty caches, the first results take a few minutes"
-	go build -o bin/services ./internal/testkit/cmd/services
-	run=("${services[@]}" "${run[@]}")
+	go build ${of:+-tags=mainservers} -o "${services[0]}" ./internal/testkit/cmd/services
+	if [[ $of && ! $race ]]; then
+		run=(compile_meanwhile "${run[@]}")
+	else
+		run=("${services[@]}" "${run[@]}")
+	fi
 fi
 status=0 interrupted=''
 trap 'interrupted=1' INT

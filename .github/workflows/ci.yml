@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [static, tests backends, race torture]
+        parts: [static, tests backends, corerace torture]
     runs-on: ubuntu-latest
     container:
       image: golang:1.26-bookworm
@@ -113,9 +113,9 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { parts: static nocgo systems installs site, cache: static, save: false }
+          - { parts: static apis nocgo systems installs site, cache: static, save: false }
           - { parts: oldest bench coverage, cache: tests backends, save: false }
-          - { parts: race, cache: race torture, save: false }
+          - { parts: race, cache: corerace torture, save: false }
           - { parts: seeds, cache: tests backends, save: false }
           - { parts: fuzz, cache: fuzz, save: true }
     runs-on: ubuntu-latest

@@ -43,8 +43,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/redis/go-redis/v9/logging"
-
 	"github.com/capbus/gocap/internal/testkit/testenv"
 )
 
@@ -69,7 +67,7 @@ func run() int {
 		"-mongodb": func(address string) error { return printMongoReply(ctx, address, os.Args[2]) },
 	}
 	if ask := asks[os.Args[1]]; len(os.Args) == 3 && ask != nil {
-		logging.Disable() // go-redis would log every refused connection
+		silenceClients()
 		address, err := io.ReadAll(os.Stdin)
 		if err == nil {
 			err = ask(string(address))

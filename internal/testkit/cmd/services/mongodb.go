@@ -1,3 +1,5 @@
+//go:build !mainservers
+
 package main
 
 import (
