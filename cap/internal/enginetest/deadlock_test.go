@@ -223,3 +223,30 @@ func TestConflictsThatLetARivalFinishCauseNoTurns(t *testing.T) {
 		})
 	}
 }
+
+func TestQuickConflictsOfSlowHandlersCauseNoTurns(t *testing.T) {
+	t.Parallel()
+	for _, work := range []time.Duration{500 * time.Millisecond, 4 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			const messages, workers = 400, 20
+			var calls [messages]atomic.Int64
+			var finished atomic.Int64
+			handler := func(_ context.Context, number string) error {
+				n, _ := strconv.Atoi(number)
+				if n%4 == 0 && calls[n].Add(1) <= 2 {
+					return storage.ErrConflict
+				}
+				testrig.Pause(work)
+				finished.Add(1)
+				return nil
+			}
+			var log testrig.LockedBuffer
+			r := testrig.Running(t, cap.Options{Logger: log.Logger()}, subscribe.To("t", handler, subscribe.Concurrency(workers)))
+			testrig.PublishNumbers(t, r, "t", messages, 0)
+			testrig.Elapse(2 * work * messages / workers) // in turns, they would need five times as long as without conflicts
+			if finished.Load() != messages || log.Has(conflictWarning) {
+				t.Errorf("%d handlers of %v have finished, and the log is\n%s", finished.Load(), work, log.String())
+			}
+		})
+	}
+}

@@ -17,6 +17,8 @@ const (
 	// maxTurn is how long an attempt keeps the others from their turns. Its handler may hang, or may
 	// wait for one of their messages.
 	maxTurn = 10 * time.Second
+	// minProgress is the least time for which a success shows that a subscription makes progress.
+	minProgress = time.Second
 
 	postgresDeadlock = "40P01"
 	mysqlDeadlock    = 1213
@@ -36,10 +38,21 @@ type contention struct {
 	count atomic.Int64
 	lost  atomic.Int64 // a time.Duration
 
-	successes atomic.Int64 // of attempts
+	progressEnds atomic.Pointer[time.Time] // see noteSuccess
 }
 
 func newContention() *contention { return &contention{turn: make(chan struct{}, 1)} }
+
+// noteSuccess lets the subscription count as progressing until its next success is overdue. A quick conflict
+// would otherwise rarely coincide with the success of a slow handler.
+func (c *contention) noteSuccess(took time.Duration) {
+	c.progressEnds.Store(new(time.Now().Add(max(minProgress, 2*took))))
+}
+
+func (c *contention) progressesAt(t time.Time) bool {
+	ends := c.progressEnds.Load()
+	return ends != nil && t.Before(*ends)
+}
 
 // awaitTurn returns when no other attempt has a turn, or when ctx has ended. The context ends with the turn, at
 // the latest when the caller calls end.
@@ -81,11 +94,10 @@ func (j *job) attempt(next, work context.Context, tasks []*task, mayRepeat func(
 	contention := j.rt.contention
 	a := j.start(next, work, tasks)
 	begun := time.Now()
-	successes := contention.successes.Load()
 	if a == nil || !a.run(mayRepeat()) { //nolint:contextcheck // the attempt has the contexts
 		return nil
 	}
-	if j.rt.preventsProgress(a.conflict, contention.successes.Load() > successes) {
+	if j.rt.preventsProgress(a.conflict, contention.progressesAt(begun)) {
 		contention.count.Add(1)
 		contention.lost.Add(int64(time.Since(begun)))
 		for _, t := range tasks {
@@ -97,15 +109,15 @@ func (j *job) attempt(next, work context.Context, tasks []*task, mayRepeat func(
 
 // preventsProgress reports whether a conflict counts towards turns. One that lets its rival finish does not, because
 // turns would make unrelated messages wait for each other. That is true of a serialization failure. It is assumed
-// of the others if messages have succeeded meanwhile, except for PostgreSQL's deadlocks, which take a second each.
-func (rt *Runner) preventsProgress(conflict error, othersSucceeded bool) bool {
+// of the others while messages keep succeeding, except for PostgreSQL's deadlocks, which take a second each.
+func (rt *Runner) preventsProgress(conflict error, progressing bool) bool {
 	if dberror.Postgres(conflict) == postgresDeadlock {
 		return true
 	}
 	number, _, _ := dberror.MySQL(conflict)
 	byDatabase := rt.cfg.Isolator != nil && rt.cfg.Isolator.IsConflict(conflict)
 	isSerializationFailure := byDatabase && number != mysqlDeadlock
-	return !isSerializationFailure && !othersSucceeded
+	return !isSerializationFailure && !progressing
 }
 
 func (t *task) needsTurn() bool { return t.conflicts >= conflictsBeforeTurns }

@@ -21,7 +21,7 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 		return
 	}
 	a.successes += len(tasks)
-	a.rt.contention.successes.Add(1)
+	a.rt.contention.noteSuccess(time.Since(a.running.Since))
 	a.runAfterCommit(tasks...)
 	rt, cfg := a.rt, a.rt.cfg
 	for _, t := range tasks {
