@@ -31,7 +31,7 @@ func TestHandlersThatWriteRowsInAnyOrderFinish(t *testing.T) {
 			return nil
 		}
 		s.start(harness.Subscribe("traffic", add, subscribe.Concurrency(16), subscribe.FailedRetryCount(1)))
-		random := rand.New(rand.NewPCG(1, 2))
+		random := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the orders must repeat
 		for range messages {
 			harness.Must(s.T, s.bus.Publish(s.Context(), cap.NoTx, "traffic", random.Perm(counters)[:perMessage]))
 		}
