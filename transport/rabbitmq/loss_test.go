@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -81,15 +83,31 @@ func TestLossNamesOneOfSeveralQueues(t *testing.T) {
 	wantLostQueues(t, tr, src.Topics[1])
 }
 
-// The receiver is not told of the deletion, so its periodic refresh creates the queue again.
+// The receiver is not told of the deletion, so its periodic refresh creates the queue again. The queue is deleted
+// between two refreshes, because AMQP does not tell a declaration that has created a queue from one that has found it.
 func TestRefreshReportsALostQueue(t *testing.T) {
 	t.Parallel()
-	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool { return method == basicCancel })})
+	const bindOK = 50<<16 | 21 // the last reply of a refresh
+	var holdRefresh atomic.Bool
+	held, deleted := make(chan struct{}), make(chan struct{})
+	resume := sync.OnceFunc(func() { close(deleted) })
+	defer resume()
+	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool {
+		if method == bindOK && holdRefresh.Swap(false) {
+			close(held)
+			<-deleted
+		}
+		return method == basicCancel
+	})})
 	src := transport.Source{Group: newName(), Topics: []string{"a"}}
 	c := receive(t, tr, src)
 	stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "")}))
 	c.next() // a delivery in flight keeps the receiver running if a refresh fails
-	client(t).deleteQueue(src.Group)
+	other := client(t)
+	holdRefresh.Store(true)
+	testwait.Receive(t, "a refresh", held)
+	other.deleteQueue(src.Group)
+	resume()
 	testwait.Eventually(t, "Audit reports a loss", func() bool { return len(tr.Audit(t.Context()).Losses) > 0 })
 	wantLostQueues(t, tr, src.Group)
 }
