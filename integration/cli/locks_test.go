@@ -126,7 +126,6 @@ func TestDoctorsStatementFreesALock(t *testing.T) {
 			if o.contains("hunter2") {
 				t.Errorf("doctor prints a statement:\n%s", o.stdout)
 			}
-			t.Log(a.try(impatientDoctor).stdout)
 			if o := a.try("doctor --json"); len(lockProblems(o)) > 0 && time.Since(began) < time.Minute {
 				t.Errorf("a young session is listed:\n%s", o.stdout)
 			}

@@ -28,7 +28,6 @@ func wantKeptLocks(t *testing.T, store *gormstore.Store, advice string) {
 	if advice == "" && len(listed) > 0 || advice != "" && (len(listed) != 1 || !strings.Contains(listed[0], advice)) {
 		t.Errorf("the settings list %q, want the advice %q", listed, advice)
 	}
-	t.Log(listed)
 	op, err := operator.New(store, operator.Config{})
 	harness.Must(t, err)
 	var instances []operator.Instance
