@@ -20,7 +20,8 @@ type Census struct {
 }
 
 // Census counts in one pass, up to storage.MaxCount messages for each box and state. That can take
-// seconds, and only the context limits the time.
+// seconds, and only the context limits the time. If a backlog exceeds that limit, the built-in storages
+// count the small backlogs of other subscriptions separately, so that those stay exact.
 func (o *Operator) Census(ctx context.Context) (_ *Census, err error) {
 	c := &Census{At: time.Now(), counts: map[Box]Counts{}}
 	for _, box := range []Box{Received, Published} {
@@ -42,6 +43,46 @@ func (c *Census) Total() (total int) {
 		total += line.Rows
 	}
 	return total
+}
+
+// Count returns how many messages of a box are in one of the given states, which must not include Succeeded. In the
+// inbox, each field of only that is not empty selects among them. Parked messages are not included.
+func (c *Census) Count(box Box, only SubscriptionID, states ...State) (a Amount) {
+	if only.Subscriber != "" && !c.bySubscription {
+		return Amount{More: true}
+	}
+	counts := c.counts[box]
+	for _, line := range counts.Lines {
+		if slices.Contains(states, line.State) && only.selects(line.Group, line.Subscriber) {
+			a.Count += line.Rows
+		}
+	}
+	crowded := slices.ContainsFunc(counts.Crowded, func(s storage.SubscriptionName) bool { return only.selects(s.Group, s.Subscriber) })
+	a.More = slices.ContainsFunc(states, func(s State) bool { return isLowerBound(counts, s, crowded) })
+	return a
+}
+
+// selects reports whether a subscription has the fields of id that are not empty.
+func (id SubscriptionID) selects(group, subscriber string) bool {
+	return (id.Group == "" || id.Group == group) && (id.Subscriber == "" || id.Subscriber == subscriber)
+}
+
+// isLowerBound reports whether some lines of a state may be incomplete, given whether one of their subscriptions is in c.Crowded.
+func isLowerBound(c Counts, state State, crowded bool) bool {
+	if c.Recounted && !crowded && (state == Scheduled || state == Retrying) {
+		return false
+	}
+	return !slices.ContainsFunc(c.States, func(s storage.StateCount) bool { return s.State == state && !s.More })
+}
+
+// Subscriptions returns those that have counted messages, sorted by group and name. Subscriber is empty for
+// messages that match no subscription, and if the storage counts only by group.
+func (c *Census) Subscriptions() (list []SubscriptionID) {
+	for _, line := range c.counts[Received].Lines {
+		list = append(list, SubscriptionID{line.Group, line.Subscriber})
+	}
+	slices.SortFunc(list, SubscriptionID.compare)
+	return slices.Compact(list)
 }
 
 // WithCensus returns a copy whose Stats takes its counts from c, unless that is nil. All else is still read anew.

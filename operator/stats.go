@@ -154,9 +154,10 @@ func (set groupSet) addCounts(c Counts) {
 		}
 	}
 	for _, g := range set {
+		crowded := slices.ContainsFunc(c.Crowded, func(s storage.SubscriptionName) bool { return s.Group == g.Name })
 		for _, state := range c.States {
 			if a := g.amount(state.State); a != nil {
-				a.More = state.More
+				a.More = isLowerBound(c, state.State, crowded)
 			}
 		}
 		// Many keys can hide a held one from Waiting, and many failures can hide it from Count.

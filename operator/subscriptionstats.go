@@ -111,14 +111,15 @@ func (o *Operator) countSubscriptions(stats Stats) map[SubscriptionID]*Subscript
 	if o.census != nil && o.census.bySubscription {
 		counts = o.census.counts[Received]
 	}
-	exact := map[State]bool{}
-	for _, c := range counts.States {
-		exact[c.State] = !c.More
-	}
 	all := map[SubscriptionID]*SubscriptionStats{}
 	get := func(id SubscriptionID) *SubscriptionStats {
 		if all[id] == nil {
-			all[id] = &SubscriptionStats{SubscriptionID: id, Backlog: Amount{More: !exact[Scheduled] || !exact[Retrying]}, Failed: Amount{More: !exact[Failed]}}
+			crowded := slices.Contains(counts.Crowded, storage.SubscriptionName(id))
+			all[id] = &SubscriptionStats{
+				SubscriptionID: id,
+				Backlog:        Amount{More: isLowerBound(counts, Scheduled, crowded) || isLowerBound(counts, Retrying, crowded)},
+				Failed:         Amount{More: isLowerBound(counts, Failed, crowded)},
+			}
 		}
 		return all[id]
 	}

@@ -12,14 +12,40 @@ var _ storage.SubscriptionInspector = (*Store)(nil)
 // CountBySubscription implements storage.SubscriptionInspector.
 func (s *Store) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	q.Box = storage.Inbox
-	return s.countLines(ctx, q, func(r *row) storage.LineCount {
-		line := storage.LineCount{Group: r.Group, Subscriber: r.Subscriber}
-		if dueIn := r.due - s.now(); dueIn > 0 {
-			line.NotDue = 1
-			line.NextDueIn = dueIn
+	c, err := s.countLines(ctx, q, s.subscriptionLine)
+	recount := control.NewRecount(q, c)
+	if recount == nil {
+		return c, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	counted := map[storage.SubscriptionName]int{}
+	for _, r := range s.inbox.rows {
+		rec := s.read(r, r.added)
+		if rec.Final || q.Version != "" && r.Version != q.Version {
+			continue
 		}
-		return line
-	})
+		name := storage.SubscriptionName{Group: r.Group, Subscriber: r.Subscriber}
+		if counted[name] == recount.Most {
+			recount.MarkCrowded(r.Group, r.Subscriber)
+			continue
+		}
+		counted[name]++
+		line := s.subscriptionLine(r)
+		line.State = rec.State()
+		line.Rows = 1
+		recount.Add(line)
+	}
+	return recount.Apply(c), nil
+}
+
+func (s *Store) subscriptionLine(r *row) storage.LineCount {
+	line := storage.LineCount{Group: r.Group, Subscriber: r.Subscriber}
+	if dueIn := r.due - s.now(); dueIn > 0 {
+		line.NotDue = 1
+		line.NextDueIn = dueIn
+	}
+	return line
 }
 
 // WaitingBySubscription implements storage.SubscriptionInspector.

@@ -2,6 +2,8 @@ package storagetest
 
 import (
 	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -45,5 +47,47 @@ func inspectSubscriptions(e *env) {
 	}
 	if want := (map[string]bool{"a plain": true, "a keyed": true, "a retried": false, "b plain": true}); !maps.Equal(overdue, want) {
 		e.Errorf("overdue are %v, want %v", overdue, want)
+	}
+}
+
+func inspectCrowded(e *env) {
+	inspector, ok := storage.As[storage.SubscriptionInspector](e.store)
+	if !ok {
+		return
+	}
+	const most = 6
+	m, peer := e.join(storage.Inbox), e.join(storage.Inbox)
+	e.accept(m, e.deliveries(2*most, "a", "large")...)
+	keyedLarge := e.deliveries(2*most, "a", "large-keyed")
+	small := e.deliveries(5, "z", "small")
+	for _, rec := range append(keyedLarge, small[0]) {
+		rec.Key = "k"
+	}
+	small[1].Shared = true
+	e.accept(m, keyedLarge...)
+	e.accept(m, small[:4]...)
+	e.accept(peer, small[4])
+	e.mustSettle(m, storage.Outcome{ID: small[2].ID, Kind: storage.Fail, Attempt: 1, After: time.Hour})
+	e.mustSettle(m, storage.Outcome{ID: small[3].ID, Kind: storage.Retry, Attempt: 1, After: time.Hour})
+
+	c, err := inspector.CountBySubscription(e.op(), storage.CountQuery{Box: storage.Inbox, Version: e.version, Most: most})
+	e.must(err, "count by subscription")
+	if !c.Recounted {
+		return
+	}
+	counts := map[string]int{}
+	for _, l := range c.Lines {
+		if l.Subscriber == "small" {
+			counts[l.State.String()] = l.Rows
+		} else if l.Rows < most || l.Rows > 2*most {
+			e.Errorf("got %+v, want %d to %d rows", l, most, 2*most)
+		}
+	}
+	if want := (map[string]int{"scheduled": 3, "retrying": 1, "failed": 1}); !maps.Equal(counts, want) {
+		e.Errorf("counted %v beside large backlogs, want %v", counts, want)
+	}
+	slices.SortFunc(c.Crowded, func(a, b storage.SubscriptionName) int { return strings.Compare(a.Subscriber, b.Subscriber) })
+	if want := []storage.SubscriptionName{{Group: "a", Subscriber: "large"}, {Group: "a", Subscriber: "large-keyed"}}; !slices.Equal(c.Crowded, want) {
+		e.Errorf("crowded are %v, want %v", c.Crowded, want)
 	}
 }

@@ -38,9 +38,13 @@ func BySubscription(rows []FirstRow) (list []storage.SubscriptionWaiting) {
 // Lines sums the counts of equal lines.
 type Lines map[storage.LineCount]storage.LineCount
 
+func keyOf(l storage.LineCount) storage.LineCount {
+	return storage.LineCount{State: l.State, Group: l.Group, Topic: l.Topic, Subscriber: l.Subscriber}
+}
+
 // Add adds the counts of a line.
 func (all Lines) Add(l storage.LineCount) {
-	key := storage.LineCount{State: l.State, Group: l.Group, Topic: l.Topic, Subscriber: l.Subscriber}
+	key := keyOf(l)
 	sum := cmp.Or(all[key], key)
 	sum.Rows += l.Rows
 	if l.State != storage.StateFailed && l.NotDue > 0 {

@@ -80,6 +80,22 @@ const (
 type Ranges struct {
 	Versions []string
 	Lanes    []KeyedQueue // of ByKey
+	Queue    *OwnedQueue  // see OneQueue
+}
+
+// OwnedQueue is where the rows of one owner in a subscription are. Owner is 0 for unowned rows.
+type OwnedQueue struct {
+	Group, Subscriber string
+	Owner             int64
+}
+
+// OneQueue returns the ranges of the inbox that have a row's subscription in ByKey, and also its owner in ByDue.
+func OneQueue(version string, of FirstRow) Ranges {
+	return Ranges{
+		Versions: []string{version},
+		Lanes:    []KeyedQueue{{Version: version, Group: of.Group, Subscriber: of.Subscriber}},
+		Queue:    &OwnedQueue{Group: of.Group, Subscriber: of.Subscriber, Owner: of.Owner},
+	}
 }
 
 // KeyedQueue is where unfinished rows with a key are.

@@ -119,15 +119,16 @@ type FirstRow struct {
 	DueIn, Age int64 // microseconds until it is due, and since it was added
 	Status     storage.Status
 	Unmatched  int
+	Owner      int64 // 0 if it has none; only of Dialect.Waiting
 }
 
 // FirstRows reads a result of group, subscriber, microseconds until it is due, microseconds
-// since it was added, status, and number of unmatched rows.
+// since it was added, status, number of unmatched rows, and owner.
 func (q Query) FirstRows(ctx context.Context, db Querier) ([]FirstRow, error) {
 	var firsts []FirstRow
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
 		var f FirstRow
-		err := rows.Scan(&f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status, &f.Unmatched)
+		err := rows.Scan(&f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status, &f.Unmatched, &f.Owner)
 		firsts = append(firsts, f)
 		return err
 	})

@@ -72,6 +72,9 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 	if len(in.Versions) > 0 && (ix == ByDue || ix == ByKey || ix == ByExpiry) {
 		where = `version = ` + w.Add(in.Versions[0], "text") + ` AND `
 	}
+	if in.Queue != nil {
+		where += inQueue(w, ix, *in.Queue) + ` AND `
+	}
 	switch ix {
 	case ByDelayed:
 		return `status = 1`, `seq`
@@ -93,4 +96,15 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 		return where + `due_at IS NULL`, `version, expires_at`
 	}
 	return `1 = 1`, `seq` // the caller has bounds, and SQLite would take another one instead
+}
+
+func inQueue(w Builder, ix Index, q OwnedQueue) string {
+	subscription := `group_name = ` + w.Add(q.Group, "text") + ` AND subscriber = ` + w.Add(q.Subscriber, "text")
+	switch {
+	case ix == ByKey:
+		return subscription
+	case q.Owner == 0:
+		return subscription + ` AND owner IS NULL`
+	}
+	return subscription + ` AND owner = ` + w.Add(q.Owner, "bigint")
 }

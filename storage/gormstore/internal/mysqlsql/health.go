@@ -26,13 +26,12 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 	for {
 		behind, args := rowAfter(columns, at)
 		var f dialect.FirstRow
-		var owner int64
 		found := false
 		err := dialect.SQL("SELECT free_owner, "+names+", due_at - "+mysqlNow+", "+mysqlNow+" - added_at, status FROM "+d.table(b)+mysqlByDue+
 			" WHERE version = ? AND "+behind+" ORDER BY "+order+"due_at, seq LIMIT 1", append([]any{[]byte(version)}, args...)...).
 			Each(ctx, db, func(rows *sql.Rows) error {
 				found = true
-				return rows.Scan(&owner, &f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status)
+				return rows.Scan(&f.Owner, &f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status)
 			})
 		if err != nil || !found {
 			return firsts, err
@@ -43,7 +42,7 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 			}
 		}
 		firsts = append(firsts, f)
-		at = []any{owner, []byte(f.Group), []byte(f.Subscriber)}[:len(columns)]
+		at = []any{f.Owner, []byte(f.Group), []byte(f.Subscriber)}[:len(columns)]
 	}
 }
 

@@ -305,7 +305,7 @@ func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.B
 		if len(places) == 0 {
 			continue
 		}
-		found, err := dialect.Query{Text: "SELECT ?, ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ? FROM " + d.table(b) + mysqlBySeq +
+		found, err := dialect.Query{Text: "SELECT ?, ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ?, 0 FROM " + d.table(b) + mysqlBySeq +
 			" WHERE seq IN (" + dialect.Placeholders(len(places)) + ") AND expires_at IS NULL", Args: append([]any{[]byte(l.Group), []byte(l.Subscriber), unmatched}, dialect.Args(places)...)}.
 			FirstRows(ctx, db)
 		if err != nil {

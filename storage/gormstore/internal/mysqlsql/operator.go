@@ -146,6 +146,12 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 		if w.b == storage.Inbox {
 			order = "version, free_owner, group_name, subscriber, due_at, seq"
 		}
+		if q := in.Queue; q != nil {
+			where = within()
+			where += " AND free_owner = " + w.Add(q.Owner, "bigint")
+			where += binaryParameters(" AND group_name = " + w.Add(q.Group, "text") + " AND subscriber = " + w.Add(q.Subscriber, "text"))
+			return where, order
+		}
 		return within() + " AND free_owner >= 0", order
 	case dialect.ByKey:
 		order = "version, open_key, seq"

@@ -43,7 +43,7 @@ func (d *sqlite) firsts(b storage.Box, once string) string {
 			` WHERE version = ?1 AND group_name = r.group_name AND subscriber = '' AND expires_at IS NULL` +
 			` LIMIT ?2+0)) ELSE 0 END`
 	}
-	return ` SELECT ` + names + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched
+	return ` SELECT ` + names + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched + `, COALESCE(r.owner, 0)`
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.
