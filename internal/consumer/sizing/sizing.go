@@ -24,12 +24,14 @@ type Subscription interface {
 type Stats struct {
 	Line                           engine.Load // its rows in memory
 	Workers, MaxWorkers, BatchSize int
+	Slots                          int // how many inbox transactions it should keep open at most; 0 means no limit
 
 	Mean      time.Duration // of an attempt
 	LastStart time.Time     // when it last got a worker
 
 	// These are totals since the start.
 	Worked             time.Duration // by its pool
+	InTx               time.Duration // for which its inbox transactions were open
 	Received, Finished int64
 	Conflicts          attempt.Conflicts
 

@@ -139,11 +139,23 @@ func (w *Workers) reviewShortage(ctx context.Context, lacksConnections bool) {
 	}
 	lasting := int64(backlog) > finished/3
 	if lasting {
-		w.advise(ctx, min(int(math.Ceil(workers)), maxSuggested), now.Mean)
+		w.advise(ctx, min(int(math.Ceil(workers)), maxSuggested), workersForPool(from.stats, now, elapsed), now.Mean)
 	}
 }
 
-func (w *Workers) advise(ctx context.Context, needed int, mean time.Duration) {
+// workersForPool returns how many workers would fill the subscription's slots, given the part of their time
+// that the present ones have spent in transactions. Further ones would only queue, ahead of other subscriptions.
+func workersForPool(from, to Stats, elapsed time.Duration) int {
+	inTx := to.InTx - from.InTx
+	if to.Slots == 0 || inTx == 0 {
+		return maxSuggested
+	}
+	worked := min(to.Worked-from.Worked, elapsed*time.Duration(to.Workers)) // other subscriptions may share its workers
+	workersPerSlot := max(float64(worked)/float64(inTx), 1)
+	return int(min(float64(to.Slots)*workersPerSlot, maxSuggested))
+}
+
+func (w *Workers) advise(ctx context.Context, needed, forPool int, mean time.Duration) {
 	rt := w.route
 	s := w.subscription.Stats() // an operator may have added workers during the count
 	if needed <= s.Workers {
@@ -154,7 +166,11 @@ func (w *Workers) advise(ctx context.Context, needed int, mean time.Duration) {
 	if rt.Ordered {
 		detail += " and the messages have that many keys"
 	}
-	settable := min(needed, s.MaxWorkers, metadata.MaxWorkers)
+	if forPool < needed {
+		detail += fmt.Sprintf("; but the handler uses a transaction, and the pool has connections for only %d of these workers, "+
+			"so raise MaxConns (pool_max_conns with pgx) before you add more", forPool)
+	}
+	settable := min(needed, forPool, s.MaxWorkers, metadata.MaxWorkers)
 	if w.settable.Load() && settable > s.Workers {
 		w.advice.Store(&workersAdvice{workers: settable, at: time.Now()})
 		detail += fmt.Sprintf("; `gocap workers %q %d --subscriber %q` or the dashboard adds workers without a deploy", rt.Group, settable, rt.Name)
