@@ -33,7 +33,7 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 		for _, w := range windowsIn(o.service, steps) {
 			effects, err := t.scan(ctx, o, w)
 			deleted := false
-			if err == nil && len(effects) == 0 && mayPublish(t.instances[o.service]) {
+			if err == nil && len(effects) == 0 && mayPublish(t.groups[o.service].instances) {
 				deleted, err = o.hasDeletedSent(ctx, w.until)
 			}
 			if err != nil {

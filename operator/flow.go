@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -44,6 +45,11 @@ type Delivery struct {
 	BrokerRetry bool     `json:"broker_retry,omitempty"`
 	// Stopped means that the inbox has no row, and that no running instance reports the group.
 	Stopped bool `json:"stopped,omitempty"`
+	// Paused means that the message has no finished row, and that the group is paused: by an operator, which Pause then
+	// describes, or in each of its instances. Without a row, a sent message waits in the broker, unless the group has
+	// handled and deleted it before.
+	Paused bool   `json:"paused,omitempty"`
+	Pause  *Pause `json:"pause,omitempty"`
 	// Caused holds the messages that the handler published.
 	Caused []*Step `json:"caused,omitempty"`
 }
@@ -58,10 +64,7 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 	if messageID == "" {
 		return Flow{}, fmt.Errorf("operator: flow: %w: the id is empty", ErrInvalid)
 	}
-	t := &tracer{
-		services: s, steps: map[string]*Step{}, published: map[string]*Message{},
-		instances: map[string][]Instance{}, stopped: map[string][]metadata.KnownGroup{},
-	}
+	t := s.newTracer()
 	step := t.read(ctx, []string{messageID})[0]
 	if step.Topic == "" && len(t.flow.Failed) == 0 {
 		return Flow{}, fmt.Errorf("operator: flow of %.255q: %w", messageID, ErrNotFound)
@@ -89,6 +92,20 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 	return t.flow, nil
 }
 
+// Deliveries returns what each group did with a message, as Flow does, but without the search for causes and effects.
+func (s Services) Deliveries(ctx context.Context, messageID string) ([]*Delivery, []ServiceError) {
+	if messageID == "" {
+		return nil, nil
+	}
+	t := s.newTracer()
+	step := t.read(ctx, []string{messageID})[0]
+	return step.Deliveries, t.flow.Failed
+}
+
+func (s Services) newTracer() *tracer {
+	return &tracer{services: s, steps: map[string]*Step{}, published: map[string]*Message{}, groups: map[string]serviceGroups{}}
+}
+
 // tracer builds a Flow in rounds, each of which reads all services at the same time.
 type tracer struct {
 	services Services
@@ -97,9 +114,27 @@ type tracer struct {
 	// published has the outbox rows that a scan has found, which need no lookup in every service.
 	published map[string]*Message
 
-	mu        sync.Mutex                       // during a round
-	instances map[string][]Instance            // by service
-	stopped   map[string][]metadata.KnownGroup // by service
+	mu     sync.Mutex               // during a round
+	groups map[string]serviceGroups // by service
+}
+
+// serviceGroups is what a service knows of its groups.
+type serviceGroups struct {
+	instances []Instance
+	stopped   []metadata.KnownGroup
+	pauses    []Pause
+}
+
+func (g serviceGroups) addPause(d *Delivery) {
+	if m := d.Received; m != nil && (m.State == Succeeded || m.State == Failed || m.Running) {
+		return
+	}
+	if i := slices.IndexFunc(g.pauses, func(p Pause) bool { return p.Group == d.Group }); i >= 0 {
+		d.Pause = &g.pauses[i]
+	}
+	hasPaused := func(in Instance) bool { return slices.Contains(in.Paused, d.Group) }
+	receives := func(in Instance) bool { return in.Serves(d.Group) && !hasPaused(in) }
+	d.Paused = d.Pause != nil || slices.ContainsFunc(g.instances, hasPaused) && !slices.ContainsFunc(g.instances, receives)
 }
 
 func round[T any](ctx context.Context, t *tracer, read func(context.Context, *Operator) ([]T, error)) []T {
@@ -128,8 +163,9 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 	}
 	for _, r := range round(ctx, t, func(ctx context.Context, o *Operator) (rows []row, err error) {
 		if first {
-			err = t.readInstances(ctx, o)
+			err = t.readGroups(ctx, o)
 		}
+		var messages []*Message
 		for _, step := range steps {
 			for _, box := range []Box{Published, Received} {
 				if err != nil {
@@ -146,15 +182,22 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 				for _, m := range l.Messages {
 					rows = append(rows, row{step, m})
 				}
+				messages = append(messages, l.Messages...)
 			}
 		}
-		return rows, err
+		if err != nil {
+			return nil, err
+		}
+		return rows, o.markRunning(ctx, t.groupsOf(o).instances, messages)
 	}) {
 		r.of.add(r.Message)
 	}
 	for _, step := range steps {
 		step.nameSubscriptions()
 		t.addSubscribers(step)
+		for _, d := range step.Deliveries {
+			t.groups[d.Service].addPause(d)
+		}
 	}
 	return steps
 }
@@ -165,17 +208,27 @@ func (t *tracer) setPartial() {
 	t.flow.Partial = true
 }
 
-func (t *tracer) readInstances(ctx context.Context, o *Operator) error {
-	instances, err := o.Instances(ctx)
-	if err != nil {
+func (t *tracer) readGroups(ctx context.Context, o *Operator) (err error) {
+	var g serviceGroups
+	if g.instances, err = o.Instances(ctx); err != nil {
 		return err
 	}
-	stopped, err := o.stoppedGroups(ctx, instances)
+	if g.stopped, err = o.stoppedGroups(ctx, g.instances); err != nil {
+		return err
+	}
+	if g.pauses, err = o.Pauses(ctx); err != nil && !errors.Is(err, ErrNoMetadata) {
+		return err
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.instances[o.service] = instances
-	t.stopped[o.service] = stopped
-	return err
+	t.groups[o.service] = g
+	return nil
+}
+
+func (t *tracer) groupsOf(o *Operator) serviceGroups {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.groups[o.service]
 }
 
 func (s *Step) add(m *Message) {
@@ -214,12 +267,12 @@ func (t *tracer) addSubscribers(s *Step) {
 		}
 	}
 	for _, o := range t.services.without(t.flow.Failed) {
-		for _, in := range t.instances[o.service] {
+		for _, in := range t.groups[o.service].instances {
 			for _, sub := range in.Subscriptions {
 				expect(in.ID, sub.Topic, Delivery{Service: o.service, Group: sub.Group, BrokerRetry: sub.BrokerRetry})
 			}
 		}
-		for _, g := range t.stopped[o.service] {
+		for _, g := range t.groups[o.service].stopped {
 			for _, topic := range g.Topics {
 				expect(g.Instance, topic, Delivery{Service: o.service, Group: g.Name, BrokerRetry: g.BrokerRetry, Stopped: true})
 			}

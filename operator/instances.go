@@ -79,6 +79,8 @@ type SubscriptionState struct {
 
 	// Workers is Subscription.Concurrency, or the number of a WorkersChange that the instance has applied.
 	Workers int `json:"workers"`
+	// Busy is how many of them were in an attempt at Instance.ReportedAt.
+	Busy int `json:"busy,omitempty"`
 	// AdvisedWorkers is the number that a current backlog warning suggests for SetWorkers, or 0.
 	AdvisedWorkers int `json:"advised_workers,omitempty"`
 	// MaxWorkers is the most workers that the instance starts for a WorkersChange. MaxBatches lowers it, and
@@ -139,6 +141,17 @@ type Subscription struct {
 	// Relays means that the subscription passes its messages on: to every instance for subscribe.Broadcast
 	// and subscribe.Replies, or to shards.
 	Relays bool `json:"relays,omitempty"`
+	// Limits is zero if the instance runs a release that does not report them.
+	Limits Limits `json:"limits,omitzero"`
+}
+
+// Limits are the options that restrain a subscription however many workers it has. A field is 0 if its option is not set.
+type Limits struct {
+	// Rate and RateInterval are the arguments of subscribe.RateLimit.
+	Rate              int           `json:"rate,omitempty"`
+	RateInterval      time.Duration `json:"rate_interval,omitempty"`
+	GlobalConcurrency int           `json:"global_concurrency,omitempty"`
+	TenantConcurrency int           `json:"tenant_concurrency,omitempty"`
 }
 
 // Subscription returns the first handler of one of the instance's subscriptions.

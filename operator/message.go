@@ -31,6 +31,9 @@ type Message struct {
 	// Replaced means that subscribe.LatestOnly has skipped it for a later message. Its State is Succeeded.
 	Replaced bool `json:"replaced,omitempty"`
 
+	// Running means that its instance's last report lists an attempt. Only MarkRunning, Flow and WhyWaiting set it.
+	Running bool `json:"running,omitempty"`
+
 	// Times are by the database's clock.
 	AddedAt     time.Time `json:"added_at"`
 	FailedAt    time.Time `json:"failed_at,omitzero"`    // of the last attempt, if Retrying or Failed

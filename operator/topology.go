@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/transport"
 )
 
 // stoppedGroups returns the groups that the service has had, and that none of its instances reports.
@@ -36,4 +37,39 @@ func (o *Operator) rememberedLinks(ctx context.Context, instances []Instance) (l
 		}
 	}
 	return links, err
+}
+
+// KnownNames are names that a filter can select by. Each list is sorted.
+type KnownNames struct{ Topics, Groups, Subscribers []string }
+
+// KnownNames returns the names that running instances report, and the topics and groups that instances have
+// reported in the last 15 days. It reads no messages, and leaves out the patterns of subscriptions.
+func (o *Operator) KnownNames(ctx context.Context) (n KnownNames, err error) {
+	instances, err := o.Instances(ctx)
+	if err != nil {
+		return KnownNames{}, err
+	}
+	remembered, err := o.rememberedLinks(ctx, instances)
+	if err != nil {
+		return KnownNames{}, fmt.Errorf("operator: %w", err)
+	}
+	for _, l := range remembered {
+		n.Topics = append(n.Topics, l.topic)
+		n.Groups = append(n.Groups, l.Group)
+	}
+	for _, in := range instances {
+		n.Topics = append(n.Topics, in.Publishes...)
+		for _, s := range in.Subscriptions {
+			n.Topics = append(n.Topics, s.Topic)
+			n.Groups = append(n.Groups, s.Group)
+			n.Subscribers = append(n.Subscribers, s.Name)
+		}
+	}
+	topics := slices.DeleteFunc(n.Topics, transport.IsPattern)
+	return KnownNames{Topics: distinctNames(topics), Groups: distinctNames(n.Groups), Subscribers: distinctNames(n.Subscribers)}, nil
+}
+
+func distinctNames(names []string) []string {
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
 }

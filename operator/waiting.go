@@ -154,7 +154,10 @@ func (w *waitingRow) addBlocker(ctx context.Context) error {
 		return nil
 	}
 	if err == nil && !head.Final && head.Position.Seq < w.row.Position.Seq {
-		w.add(WaitReason{Kind: WaitKey, Blocker: w.op.messageOf(w.box, head)})
+		blocker := w.op.messageOf(w.box, head)
+		_, _, listed := findAttempt(w.instances, blocker)
+		blocker.Running = listed && w.op.mayBeRunning(blocker)
+		w.add(WaitReason{Kind: WaitKey, Blocker: blocker})
 	}
 	return err
 }

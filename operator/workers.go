@@ -151,6 +151,14 @@ type Workers struct {
 	// MaxTransactions and MaxBatches are those of the newest instance that reports its SubscriptionState.
 	MaxTransactions int `json:"max_transactions,omitempty"`
 	MaxBatches      int `json:"max_batches,omitempty"`
+	// Total and Busy are sums over all instances: their workers, and those that were in an attempt at their last reports.
+	// Subscriptions without subscribe.OwnWorkers share the workers of their group.
+	Total int `json:"total,omitempty"`
+	Busy  int `json:"busy,omitempty"`
+	// Limits are those of the newest instance.
+	Limits Limits `json:"limits,omitzero"`
+	// OpenBreakers is in how many instances the subscription's circuit breaker is open.
+	OpenBreakers int `json:"open_breakers,omitempty"`
 }
 
 // Workers describes the workers of a subscription. It needs only s.Instances and s.WorkersChanges.
@@ -167,10 +175,16 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 		}
 		w.Instances++
 		w.Declared = declared.Concurrency
+		w.Limits = declared.Limits
 		state, ok := in.State(id)
+		w.Total += cmp.Or(state.Workers, declared.Concurrency)
+		w.Busy += cmp.Or(state.Busy, in.listedAttempts(id)) // an older release reports only the list
 		if !ok {
 			w.Older++
 			continue
+		}
+		if !state.BreakerOpen.IsZero() {
+			w.OpenBreakers++
 		}
 		if w.Change != nil && state.Workers == min(w.Change.Workers, cmp.Or(state.MaxWorkers, MaxWorkers)) {
 			w.Applied++
@@ -183,4 +197,14 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 		w.MaxBatches = state.MaxBatches
 	}
 	return w
+}
+
+// listedAttempts counts a subscription's entries in Running.
+func (in Instance) listedAttempts(id SubscriptionID) (n int) {
+	for _, attempt := range in.Running {
+		if attempt.Group == id.Group && attempt.Subscriber == id.Subscriber {
+			n++
+		}
+	}
+	return n
 }

@@ -309,9 +309,13 @@ func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuck
 	if b.Overdue > d.stuckAfter {
 		findings = append(findings, problem(fmt.Sprintf("%s has a message that has been due for %s", subject, formatDuration(b.Overdue)), stuckRemedy))
 	}
+	seeRetries := "See why with: gocap failures --state retrying " + selector
 	if b.Retrying.Count > 0 && b.Age > d.stuckAfter {
-		findings = append(findings, warning(fmt.Sprintf("%s has messages that keep failing: %s", subject, b.Retrying),
-			"See why with: gocap failures --state retrying "+selector))
+		findings = append(findings, warning(fmt.Sprintf("%s has messages that keep failing: %s", subject, b.Retrying), seeRetries))
+	} else if b.Retrying.Count > 0 {
+		findings = append(findings, finding{
+			Status: severityInfo, Detail: fmt.Sprintf("%s has messages that are being retried after an error: %s", subject, b.Retrying), Remedy: seeRetries,
+		})
 	}
 	if b.Held.Count > 0 {
 		findings = append(findings, problem(fmt.Sprintf("%s has keys that wait behind a failed message: %s", subject, b.Held),

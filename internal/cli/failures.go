@@ -27,14 +27,19 @@ func (a *app) failuresCommand() *cobra.Command {
 		all := struct {
 			operator.Failures
 
-			Parked []parkedCount           `json:"parked,omitempty"`
-			Failed []operator.ServiceError `json:"failed,omitempty"`
+			Parked   []parkedCount           `json:"parked,omitempty"`
+			Retrying operator.Amount         `json:"retrying,omitzero"`
+			Failed   []operator.ServiceError `json:"failed,omitempty"`
 		}{Failures: operator.Failures{Groups: []*operator.FailureGroup{}}, Failed: s.failed}
 		for _, part := range parts {
 			all.Add(part.Failures)
 			all.Parked = append(all.Parked, part.parked...)
+			all.Retrying = all.Retrying.Plus(part.retrying)
 		}
-		defer a.noteNoMatch(f, len(all.Groups)+len(all.Parked))
+		if all.Retrying.Count > 0 {
+			defer a.notef("Messages that are being retried after an error, and are not listed: %s. To see their causes, add --state retrying.", all.Retrying)
+		}
+		defer a.noteNoMatch(f, len(all.Groups)+len(all.Parked)+all.Retrying.Count)
 		t := table{{"SERVICE", "COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE", "LAST FAILED", "SUBSCRIPTION"}}
 		for _, g := range all.Groups {
 			t.add(g.Newest.Service, operator.Amount{Count: g.Count, More: g.More}.String(), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause,
@@ -54,7 +59,8 @@ func (a *app) failuresCommand() *cobra.Command {
 type serviceFailures struct {
 	operator.Failures
 
-	parked []parkedCount
+	parked   []parkedCount
+	retrying operator.Amount // if the filter leaves those out
 }
 
 type parkedCount struct {
@@ -75,6 +81,11 @@ func (db database) failures(ctx context.Context, f operator.Filter, found func(m
 			found(page.Total())
 		}
 	}
+	if slices.Equal(f.States, []operator.State{operator.Failed}) {
+		if all.retrying, err = db.countRetrying(ctx, f); err != nil {
+			return all, err
+		}
+	}
 	if f.Box == operator.Published || !slices.Contains(f.States, operator.Failed) || !reflect.DeepEqual(f, operator.Filter{Box: f.Box, States: f.States, Group: f.Group}) {
 		return all, nil
 	}
@@ -85,6 +96,19 @@ func (db database) failures(ctx context.Context, f operator.Filter, found func(m
 		}
 	}
 	return all, err
+}
+
+// countRetrying examines only the newest failures of each box, so that a large number cannot delay the command.
+func (db database) countRetrying(ctx context.Context, f operator.Filter) (sum operator.Amount, err error) {
+	f.States = []operator.State{operator.Retrying}
+	for _, f := range perBox(f) {
+		found, err := db.Failures(ctx, f)
+		if err != nil {
+			return operator.Amount{}, err
+		}
+		sum = sum.Plus(operator.Amount{Count: found.Total(), More: found.Partial})
+	}
+	return sum, nil
 }
 
 // scanProgress returns a function that counts examined messages, and shows their number on a terminal

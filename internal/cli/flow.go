@@ -65,6 +65,9 @@ func (a *app) printStep(step *operator.Step, asked, indent string) {
 		if d.Stopped {
 			outcome += "; the group is not running"
 		}
+		if d.Paused {
+			outcome += "; the group is paused " + describeGroupPause(d)
+		}
 		name := cmp.Or(d.Group, "(unknown group)")
 		if d.Subscriber != "" {
 			name += ", subscription " + d.Subscriber

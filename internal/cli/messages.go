@@ -52,6 +52,7 @@ func (a *app) listCommand() *cobra.Command {
 			list = list[:*limit]
 			defer a.notef("More messages match; raise --limit, or use 'gocap export'.")
 		}
+		_ = db.MarkRunning(ctx, list...) // a user who may read only the messages still gets the list
 		defer a.noteNoMatch(f, len(list))
 		t := table{{"MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FAILURES", "LAST ERROR", "FAILED AT", "NOTE"}}
 		for _, m := range list {
@@ -66,6 +67,8 @@ func (a *app) listCommand() *cobra.Command {
 // stateNote returns what the name of a message's state leaves out.
 func stateNote(m *operator.Message) string {
 	switch {
+	case m.Running:
+		return "running"
 	case m.Held:
 		return "held"
 	case m.Expired:
@@ -88,6 +91,8 @@ type fullMessage struct {
 	BodyJSON     json.RawMessage       `json:"body_json,omitempty"`
 	LastAttempts []operator.Attempt    `json:"last_attempts,omitempty"` // only in show
 	Waiting      []operator.WaitReason `json:"waiting,omitempty"`       // only in show
+	// PausedGroups are those that have not received the message because they are paused. Only show sets them, in its first row.
+	PausedGroups []*operator.Delivery `json:"paused_groups,omitempty"`
 }
 
 func withBodyJSON(m *operator.Message) fullMessage {
@@ -135,12 +140,14 @@ func (a *app) showCommand() *cobra.Command {
 			if len(rows) == 0 {
 				return notFound(args[0])
 			}
+			rows[0].PausedGroups = s.pausedGroups(ctx, rows[0].Message)
 			if a.json {
 				return a.printJSON(rows)
 			}
 			for i, m := range rows {
 				a.printState(m.Message)
 				a.printWaiting(m)
+				a.printPausedGroups(m)
 				a.printAttempts(m)
 				if !m.Erased && (i+1 == len(rows) || !bytes.Equal(m.Body, rows[i+1].Body) || !maps.Equal(m.Headers, rows[i+1].Headers)) {
 					a.printContent(m.Message) // once for the rows that share it

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/capbus/gocap/operator"
@@ -54,15 +56,54 @@ func (a *app) printWaiting(m fullMessage) {
 		if r.DrainTime > 0 {
 			a.linef("    Time to drain: %s", formatDuration(r.DrainTime))
 		}
-		if m.Service != "" {
-			remedy += " --service " + shellQuote(m.Service)
+		switch {
+		case remedy != "":
+			a.printNextStep(remedy, m.Service)
+		case len(m.Waiting) == 1:
+			a.linef("    Nothing needs doing.")
 		}
-		a.linef("    Next step: gocap %s", remedy)
 	}
 	a.linef("")
 }
 
-// describeWait returns a sentence for a reason, and the command that helps.
+func (a *app) printNextStep(command, service string) {
+	if service != "" {
+		command += " --service " + shellQuote(service)
+	}
+	a.linef("    Next step: gocap %s", command)
+}
+
+// pausedGroups returns the paused groups for which a message waits in the broker. An unsent one waits for none.
+func (s *services) pausedGroups(ctx context.Context, m *operator.Message) []*operator.Delivery {
+	if m.Box == operator.Published.String() && (m.State != operator.Succeeded || m.Expired) {
+		return nil
+	}
+	deliveries, failed := s.operators().Deliveries(ctx, m.MessageID)
+	s.failed = append(s.failed, failed...)
+	return slices.DeleteFunc(deliveries, func(d *operator.Delivery) bool { return !d.Paused || d.Received != nil })
+}
+
+func (a *app) printPausedGroups(m fullMessage) {
+	if len(m.PausedGroups) == 0 {
+		return
+	}
+	a.linef("Paused groups, for which it waits in the broker unless they have handled and deleted it")
+	for _, d := range m.PausedGroups {
+		a.linef("  Group %s is paused %s.", strings.TrimPrefix(d.Service+"/"+d.Group, "/"), describeGroupPause(d))
+		if d.Pause == nil {
+			a.printNextStep("instances", d.Service)
+		} else {
+			a.printNextStep("resume "+shellQuote(d.Group), d.Service)
+		}
+	}
+	a.linef("")
+}
+
+func describeGroupPause(d *operator.Delivery) string {
+	return cmp.Or(describePause(d.Pause), "in each of its instances")
+}
+
+// describeWait returns a sentence for a reason, and the command that helps, or none if the wait is intended.
 func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy string) {
 	subscription := shellQuote(m.Group) + " --subscriber " + shellQuote(m.Subscriber)
 	switch r.Kind {
@@ -73,7 +114,7 @@ func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy st
 	case operator.WaitRetry:
 		return "It waits for a retry at " + formatTime(r.Until), "run-now " + m.ID
 	case operator.WaitDelay:
-		return "It is delayed or postponed until " + formatTime(r.Until), "run-now " + m.ID
+		return "It is delayed or postponed until " + formatTime(r.Until), ""
 	case operator.WaitKey:
 		b := r.Blocker
 		return fmt.Sprintf("An earlier message with its key has not finished: %s %s is %s", b.Topic, b.MessageID, cmp.Or(stateNote(b), b.State.String())), "show " + b.ID

@@ -72,6 +72,18 @@ func (a *app) setWorkers(ctx context.Context, db database, id operator.Subscript
 
 // noteLimits says what keeps a number of workers from having its full effect.
 func (a *app) noteLimits(w operator.Workers, workers int) {
+	if l := w.Limits; l.Rate > 0 {
+		a.notef("RateLimit allows %s per %s in all instances together. More workers do not raise that.", plural(l.Rate, "start"), l.RateInterval)
+	}
+	if n := w.Limits.GlobalConcurrency; n > 0 {
+		a.notef("GlobalConcurrency allows %s at once in all instances together. More workers do not raise that.", plural(n, "call"))
+	}
+	if n := w.Limits.TenantConcurrency; n > 0 {
+		a.notef("TenantConcurrency allows %s at once for each tenant in an instance. More workers do not raise that.", plural(n, "call"))
+	}
+	if w.OpenBreakers > 0 {
+		a.notef("The circuit breaker is open on %d of %s. More workers do not help until it closes.", w.OpenBreakers, plural(w.Instances, "instance"))
+	}
 	if w.MaxTransactions > 0 && workers > w.MaxTransactions {
 		a.notef("The pool's connections allow only %s in a transaction at once. If this handler uses one, a higher number gains nothing "+
 			"and can delay other subscriptions.", plural(w.MaxTransactions, "handler"))
