@@ -177,7 +177,8 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 
 func (d *Dashboard) showResult(r *request, result operator.Result) error {
 	if result.AuditError == "" {
-		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most")))
+		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most"),
+			"box", r.Form.Get("box"), "group", r.Form.Get("group"), "subscriber", r.Form.Get("subscriber")))
 	}
 	return render(d, r, "change", changePage{AuditEntry: operator.AuditEntry{
 		Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,

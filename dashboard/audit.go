@@ -34,7 +34,8 @@ func (d *Dashboard) audit(ctx context.Context, r *request) error {
 type changePage struct {
 	operator.AuditEntry
 
-	Expected int // 0 if unknown
+	Expected int       // 0 if unknown
+	Outcome  *outcomes // nil unless the change has queued stored messages again
 }
 
 // Status is running, finished, refused or interrupted.
@@ -55,6 +56,12 @@ func (p changePage) OfSagas() bool {
 	return slices.Contains([]operator.Action{operator.ActionRetrySaga, operator.ActionRetrySagas, operator.ActionResolveSaga, operator.ActionAbortSaga}, p.Action)
 }
 
+// Requeues reports whether the change has queued messages again.
+func (p changePage) Requeues() bool {
+	actions := []operator.Action{operator.ActionRetry, operator.ActionReplay, operator.ActionRequeue, operator.ActionRunNow, operator.ActionUnpark}
+	return p.Result.Done > 0 && slices.Contains(actions, p.Action)
+}
+
 // change reads the progress from the audit log, so any replica can show it.
 func (d *Dashboard) change(ctx context.Context, r *request) error {
 	e, found, err := r.service.op.AuditEntry(ctx, r.Form.Get("id"))
@@ -64,6 +71,10 @@ func (d *Dashboard) change(ctx context.Context, r *request) error {
 	if !found {
 		return &statusError{http.StatusNotFound, "the audit log has no such entry"}
 	}
-	expected, _ := strconv.Atoi(r.Form.Get("expected"))
-	return render(d, r, "change", changePage{e, expected})
+	p := changePage{AuditEntry: e}
+	p.Expected, _ = strconv.Atoi(r.Form.Get("expected"))
+	if p.Requeues() && e.Action != operator.ActionUnpark && e.Finished {
+		p.Outcome = d.outcomes(ctx, r)
+	}
+	return render(d, r, "change", p)
 }

@@ -14,9 +14,10 @@ const (
 	// censusTimeout bounds a count, and censusWait is how long after its start pages wait for it.
 	censusTimeout, censusWait = 30 * time.Second, 150 * time.Millisecond
 	// After a count, none starts for restFactor times its duration.
-	restFactor = 20
-	// minLargeRest is the least rest after many messages. It equals the pages' refresh interval, so that further viewers add no counts.
-	minLargeRest = 5 * time.Second
+	restFactor      = 20
+	refreshInterval = 5 * time.Second
+	// minLargeRest is the least rest after many messages, so that further viewers add no counts.
+	minLargeRest = refreshInterval
 	// staleAfter is how long after its rest a count is still shown while the next one runs.
 	staleAfter = time.Minute
 )
@@ -25,6 +26,7 @@ const (
 type sharedCensus struct {
 	mu        sync.Mutex
 	latest    *operator.Census // nil after a failure
+	parked    map[string]int   // by group, as of latest
 	begun     time.Time
 	restUntil time.Time
 	change    time.Time     // the lastChange before the newest count began
@@ -47,17 +49,11 @@ func (c *counting) include(other counting) {
 // census returns the latest count of a service, or nil if there is none yet. With the parameter
 // "exact", it waits for a count that is running.
 func (d *Dashboard) census(ctx context.Context, r *request, s *service) (*operator.Census, counting) {
-	if running, begun := d.renewCensus(ctx, s, s.lastChange(ctx)); running != nil {
-		wait := censusWait - time.Since(begun)
-		if r.Form.Has("exact") {
-			wait = censusTimeout
-		}
-		select {
-		case <-running:
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
+	wait := censusWait
+	if r.Form.Has("exact") {
+		wait = censusTimeout
 	}
+	d.awaitCensus(ctx, s, 0, wait)
 	c := &s.census
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,6 +61,19 @@ func (d *Dashboard) census(ctx context.Context, r *request, s *service) (*operat
 		return nil, counting{Counting: c.running != nil}
 	}
 	return c.latest, counting{CountedAt: c.latest.At}
+}
+
+// awaitCensus renews the count, and waits until it has ended or has run for the given time.
+func (d *Dashboard) awaitCensus(ctx context.Context, s *service, minAge, wait time.Duration) {
+	running, begun := d.renewCensus(ctx, s, s.lastChange(ctx), minAge)
+	if running == nil {
+		return
+	}
+	select {
+	case <-running:
+	case <-time.After(wait - time.Since(begun)):
+	case <-ctx.Done():
+	}
 }
 
 // lastChange returns when an operator last finished a change, in whichever process. It is zero
@@ -80,13 +89,14 @@ func (s *service) lastChange(ctx context.Context) (last time.Time) {
 	return last
 }
 
-// renewCensus starts a count if the last one has rested or precedes a change, and returns the one that is running.
-func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Time) (running <-chan struct{}, begun time.Time) {
+// renewCensus starts a count if the last one precedes a change, or has rested and reached minAge. It returns the one that is running.
+func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Time, minAge time.Duration) (running <-chan struct{}, begun time.Time) {
 	c := &s.census
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	outdated := change.After(c.change)
-	if c.running != nil || !outdated && time.Now().Before(c.restUntil) {
+	recent := time.Now().Before(c.restUntil) || time.Since(c.begun) < minAge
+	if c.running != nil || recent && !outdated {
 		return c.running, c.begun
 	}
 	if time.Since(c.restUntil) > staleAfter {
@@ -100,20 +110,21 @@ func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Tim
 	return c.running, c.begun
 }
 
-func (d *Dashboard) count(ctx context.Context, s *service) (census *operator.Census) {
+func (d *Dashboard) count(ctx context.Context, s *service) (census *operator.Census, parked map[string]int) {
 	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
 	defer cancel()
 	err := s.op.Watch(ctx, func(ctx context.Context) (err error) {
+		parked, _ = s.op.ParkedCounts(ctx) // the pages that list them report an error
 		census, err = s.op.Census(ctx)
 		return err
 	})
 	if err != nil && !errors.Is(err, context.Canceled) {
 		d.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "counting all messages failed; the dashboard shows lower bounds", slog.String("service", s.Name), slog.Any("err", err))
 	}
-	return census
+	return census, parked
 }
 
-func (c *sharedCensus) finish(census *operator.Census) {
+func (c *sharedCensus) finish(census *operator.Census, parked map[string]int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	rest := restFactor * time.Since(c.begun)
@@ -121,6 +132,7 @@ func (c *sharedCensus) finish(census *operator.Census) {
 		rest = max(rest, minLargeRest)
 	}
 	c.latest = census
+	c.parked = parked
 	c.restUntil = time.Now().Add(rest)
 	close(c.running)
 	c.running = nil

@@ -89,12 +89,12 @@ func New(cfg Config) (*Dashboard, error) {
 		return nil, fmt.Errorf("dashboard: %w", err)
 	}
 	d.pages = map[string]pageFunc{
-		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap, "instances": d.instances,
+		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap, "instances": d.instances, "subscriptions": d.subscriptions,
 		"confirm": changing(inService(d.confirm)), "apply": changing(d.apply), "edit": changing(inService(d.edit)),
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
 	}
 	for name, serve := range map[string]pageFunc{
-		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "subscriptions": d.subscriptions, "tenants": d.tenants,
+		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "tenants": d.tenants,
 		"audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga, "schedules": d.schedules,
 	} {
 		d.pages[name] = inService(serve)

@@ -22,6 +22,9 @@ type failuresPage struct {
 	// After holds the cursor at which each box starts on this page. It is empty on the first.
 	After map[string]string
 
+	// Counts is zero if the filter has a condition that the shared counts do not know.
+	Counts failureCounts
+
 	Groups   []*operator.FailureGroup
 	Rest     operator.OtherFailures
 	Services []*serviceFailures
@@ -67,12 +70,16 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 			p.After[f.Box.String()] = after
 		}
 	}
+	unread := slices.Clone(filters)
 	if len(p.After) > 0 { // a box without a cursor has ended
-		filters = slices.DeleteFunc(filters, func(f operator.Filter) bool { return p.After[f.Box.String()] == "" })
+		unread = slices.DeleteFunc(unread, func(f operator.Filter) bool { return p.After[f.Box.String()] == "" })
 	}
-	p.Services, err = readSelected(ctx, r, func(ctx context.Context, s *service) (*serviceFailures, error) { return p.read(ctx, r, s, filters) })
+	p.Services, err = readSelected(ctx, r, func(ctx context.Context, s *service) (*serviceFailures, error) { return p.read(ctx, r, s, unread) })
 	if err != nil {
 		return err
+	}
+	if p.Filter.without("service", "state", "box", "group", "subscriber").Link("") == "" {
+		p.Counts = d.countFailures(ctx, r, filters...)
 	}
 	var all operator.Failures
 	for _, s := range p.Services {

@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -18,6 +17,8 @@ type flowNode struct {
 	Current        bool              // the page is about Row
 	BrokerRetry    bool
 	Stopped        bool
+	Paused         bool // as in operator.Delivery, but only if the message was sent
+	Pause          *operator.Pause
 	Children       []*flowNode
 }
 
@@ -33,6 +34,7 @@ func newNode(title string, row, current *operator.Message) *flowNode {
 func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 	step := newNode(cmp.Or(s.Topic, s.MessageID), s.Published, current)
 	step.MessageID = s.MessageID
+	sent := s.Published == nil || s.Published.State == operator.Succeeded && !s.Published.Expired
 	for _, d := range s.Deliveries {
 		group := newNode(d.Group, d.Received, current)
 		group.Subscriber = d.Subscriber
@@ -42,6 +44,8 @@ func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 		group.Service = d.Service
 		group.BrokerRetry = d.BrokerRetry
 		group.Stopped = d.Stopped
+		group.Paused = d.Paused && sent
+		group.Pause = d.Pause
 		for _, effect := range d.Caused {
 			group.Children = append(group.Children, stepNode(effect, current))
 		}
@@ -55,6 +59,15 @@ func (n *flowNode) Took() time.Duration {
 	return max(cmp.Or(n.Row.SucceededAt, n.Row.FailedAt).Sub(n.Row.AddedAt), 0)
 }
 
-func (n *flowNode) has(messageID string) bool {
-	return n.MessageID == messageID || slices.ContainsFunc(n.Children, func(child *flowNode) bool { return child.has(messageID) })
+// find returns the node of a message, or nil. n may be nil.
+func (n *flowNode) find(messageID string) *flowNode {
+	if n == nil || n.MessageID == messageID {
+		return n
+	}
+	for _, child := range n.Children {
+		if found := child.find(messageID); found != nil {
+			return found
+		}
+	}
+	return nil
 }

@@ -54,12 +54,12 @@ func loadLanguages() (map[string]*language, error) {
 func (l *language) funcs() template.FuncMap {
 	return template.FuncMap{
 		"lang": func() string { return l.tag },
-		"t":    l.translate, "duration": l.duration, "precise": l.precise, "relative": l.relative,
+		"t":    l.translate, "duration": l.duration, "precise": l.precise, "interval": l.interval, "relative": l.relative,
 		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 		"number": number, "backlog": backlog,
 		"link": link, "messageLink": messageLink, "nameLink": nameLink, "linkOf": linkOf,
-		"words": strings.Fields, "status": status, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
+		"words": strings.Fields, "status": status, "shownStatus": shownStatus, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
 	}
 }
 
@@ -89,6 +89,19 @@ func (l *language) precise(d time.Duration) string {
 		return l.translate("%d ms", d.Milliseconds())
 	}
 	return l.duration(d)
+}
+
+// interval is duration for a configured time, which must not be rounded.
+func (l *language) interval(d time.Duration) string {
+	switch {
+	case d%time.Hour == 0:
+		return l.translate("%d h", int(d/time.Hour))
+	case d%time.Minute == 0:
+		return l.translate("%d min", int(d/time.Minute))
+	case d%time.Second == 0:
+		return l.translate("%d s", int(d/time.Second))
+	}
+	return d.String()
 }
 
 func (l *language) relative(t time.Time) string {

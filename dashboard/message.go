@@ -71,6 +71,7 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	if p.Waiting, err = d.whyWaiting(ctx, r, m); err != nil {
 		return err
 	}
+	m.Running = len(p.Waiting) > 0 && p.Waiting[0].Kind == operator.WaitRunning
 	var related operator.Found
 	var relatedErr error
 	var reading sync.WaitGroup
@@ -80,9 +81,29 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	if err != nil || relatedErr != nil && !errors.Is(relatedErr, operator.ErrUnsupported) {
 		return cmp.Or(err, relatedErr)
 	}
-	p.Related = tableOf(slices.DeleteFunc(related.Messages, func(other *operator.Message) bool { return p.Flow != nil && p.Flow.has(other.MessageID) }))
+	p.Related = tableOf(slices.DeleteFunc(related.Messages, func(other *operator.Message) bool { return p.Flow.find(other.MessageID) != nil }))
 	p.PartialRelated = related.Partial
+	r.markRunning(ctx, p.Related.Rows)
 	return render(d, r, "message", p)
+}
+
+// AsPlanned reports whether the message waits only for the time that its publisher or handler has chosen.
+func (p messagePage) AsPlanned() bool {
+	return len(p.Waiting) == 1 && p.Waiting[0].Kind == operator.WaitDelay
+}
+
+// PausedGroups returns the paused groups for which the message waits, except the one that Waiting covers.
+func (p messagePage) PausedGroups() (groups []*flowNode) {
+	step := p.Flow.find(p.Message.MessageID)
+	if step == nil {
+		return nil
+	}
+	for _, group := range step.Children {
+		if group.Paused && !group.Current {
+			groups = append(groups, group)
+		}
+	}
+	return groups
 }
 
 func (p *messagePage) addAttempts(ctx context.Context, op *operator.Operator) (err error) {

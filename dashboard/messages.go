@@ -21,6 +21,7 @@ type messagesPage struct {
 	// Bounded means that the scan ended before the page was full.
 	Bounded bool
 	BackTo  time.Time // set with Bounded
+	Known   operator.KnownNames
 }
 
 func (d *Dashboard) messages(ctx context.Context, r *request) error {
@@ -41,7 +42,9 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	}
 	p.Table.Ticks = r.roles[r.service.Name] == Operator
 	p.Filtered = query(r.Form).without("service", "box", "after", "tenant_header").Link("") != ""
+	r.markRunning(ctx, p.Table.Rows)
 	d.addPreviews(ctx, r, p.Table.Rows, "")
+	p.Known, _ = op.KnownNames(ctx) // the filters work without suggestions
 	return render(d, r, "messages", p)
 }
 

@@ -32,6 +32,7 @@ type view[T any] struct {
 	Services    []string // empty unless the dashboard has several
 	Unavailable []operator.ServiceError
 	HasParked   bool
+	Failures    failureCounts // zero on an error page
 
 	request  *request
 	traceURL string
@@ -57,7 +58,8 @@ func (v view[T]) CanChangeIn(service string) bool { return v.request.roles[servi
 // Switch returns the URL of the closest page in another service, or in all.
 func (v view[T]) Switch(service string) string {
 	page := "./"
-	if v.Page == "failures" || v.Page == "instances" || service != "" && slices.Contains([]string{"messages", "sagas", "schedules", "subscriptions", "tenants", "audit"}, v.Page) {
+	coversAll := slices.Contains([]string{"failures", "instances", "subscriptions"}, v.Page)
+	if coversAll || service != "" && slices.Contains([]string{"messages", "sagas", "schedules", "tenants", "audit"}, v.Page) {
 		page = v.Page
 	}
 	return link(page, "service", service)
@@ -76,6 +78,9 @@ func renderStatus[T any](d *Dashboard, r *request, status int, name string, data
 		if len(d.services) > 1 {
 			v.Services = append(v.Services, s.Name)
 		}
+	}
+	if status == http.StatusOK {
+		v.Failures = d.countFailures(r.Context(), r, operator.Filter{Box: operator.Received}, operator.Filter{Box: operator.Published})
 	}
 	var page bytes.Buffer
 	err := r.lang.pages[name].Execute(&page, v)

@@ -67,6 +67,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 			p.Lists = append(p.Lists, l)
 		}
 	}
+	r.markRunning(ctx, p.Table.Rows)
 	d.addPreviews(ctx, r, p.Table.Rows, q.Text)
 	return render(d, r, "search", p)
 }

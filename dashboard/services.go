@@ -117,6 +117,18 @@ func (r *request) serviceName() string {
 	return r.service.Name
 }
 
+// selected returns the service that the request is about, or else all.
+func (r *request) selected() []*service {
+	if r.service != nil {
+		return []*service{r.service}
+	}
+	return r.services
+}
+
+func (r *request) isUnavailable(s *service) bool {
+	return slices.ContainsFunc(r.unavailable, func(e operator.ServiceError) bool { return e.Service == s.Name })
+}
+
 type pageFunc func(context.Context, *request) error
 
 // inService wraps a page that reads one service, so that it fails soon if the database is locked.
@@ -157,11 +169,7 @@ func each[T any](ctx context.Context, services []*service, read func(context.Con
 
 // readSelected reads the selected service, or else all. Only in the first case is a failure an error.
 func readSelected[T any](ctx context.Context, r *request, read func(context.Context, *service) (T, error)) ([]T, error) {
-	services := r.services
-	if r.service != nil {
-		services = []*service{r.service}
-	}
-	values, failed := each(ctx, services, read)
+	values, failed := each(ctx, r.selected(), read)
 	if r.service != nil && len(failed) > 0 {
 		return nil, failed[0].Err
 	}

@@ -18,8 +18,14 @@ type subscriptionsPage struct {
 type groupCard struct {
 	operator.GroupStats
 
-	Rows   []*subscriptionRow
-	Paused int // instances that have paused the group
+	Service string
+	Rows    []*subscriptionRow
+	Paused  int // instances that have paused the group
+}
+
+// Link returns the URL of a page of the group's service.
+func (g *groupCard) Link(page string, pairs ...string) string {
+	return query{"service": {g.Service}}.Link(page, pairs...)
 }
 
 type subscriptionRow struct {
@@ -36,26 +42,40 @@ type subscriptionRow struct {
 func (*subscriptionRow) Notable(d time.Duration) bool { return d >= 5*time.Second }
 
 func (d *Dashboard) subscriptions(ctx context.Context, r *request) error {
-	op, _ := r.service.scanner(ctx, r)
-	census, counted := d.census(ctx, r, r.service)
+	parts, err := readSelected(ctx, r, func(ctx context.Context, s *service) (subscriptionsPage, error) { return d.subscriptionsOf(ctx, r, s) })
+	if err != nil {
+		return err
+	}
+	var all subscriptionsPage
+	for _, part := range parts {
+		all.include(part.counting)
+		all.Groups = append(all.Groups, part.Groups...)
+		all.Unreported = all.Unreported || part.Unreported
+	}
+	return render(d, r, "subscriptions", all)
+}
+
+func (d *Dashboard) subscriptionsOf(ctx context.Context, r *request, s *service) (subscriptionsPage, error) {
+	op, _ := s.scanner(ctx, r)
+	census, counted := d.census(ctx, r, s)
 	op = op.WithCensus(census)
 	stats, err := op.Stats(ctx)
 	if err != nil {
-		return err
+		return subscriptionsPage{}, err
 	}
 	figures, err := op.SubscriptionStats(ctx, stats)
 	if err != nil {
-		return err
+		return subscriptionsPage{}, err
 	}
 	p := subscriptionsPage{counting: counted, Unreported: slices.ContainsFunc(stats.Instances, func(in operator.Instance) bool { return in.Unreported })}
 	for _, g := range stats.Groups {
-		p.Groups = append(p.Groups, newGroupCard(g, figures, stats.Instances))
+		p.Groups = append(p.Groups, newGroupCard(s.Name, g, figures, stats.Instances))
 	}
-	return render(d, r, "subscriptions", p)
+	return p, nil
 }
 
-func newGroupCard(g operator.GroupStats, figures []operator.SubscriptionStats, instances []operator.Instance) *groupCard {
-	card := &groupCard{GroupStats: g}
+func newGroupCard(service string, g operator.GroupStats, figures []operator.SubscriptionStats, instances []operator.Instance) *groupCard {
+	card := &groupCard{GroupStats: g, Service: service}
 	for _, in := range instances {
 		if slices.Contains(in.Paused, g.Name) {
 			card.Paused++

@@ -57,6 +57,27 @@ func status(m *operator.Message) string {
 	return m.State.String()
 }
 
+// shownStatus is status for a badge. Actions go by status, because the report of a running attempt is some seconds old.
+func shownStatus(m *operator.Message) string {
+	if m.Running {
+		return "running"
+	}
+	return status(m)
+}
+
+// markRunning ignores errors, because a page is of use without the marks.
+func (r *request) markRunning(ctx context.Context, rows []*tableRow) {
+	each(ctx, r.services, func(ctx context.Context, s *service) (struct{}, error) {
+		var own []*operator.Message
+		for _, row := range rows {
+			if row.Service == s.Name {
+				own = append(own, row.Message)
+			}
+		}
+		return struct{}{}, s.op.MarkRunning(ctx, own...)
+	})
+}
+
 // addPreviews reads the bodies of small messages. A list is of use without them, so errors are ignored.
 func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRow, near string) {
 	each(ctx, r.services, func(ctx context.Context, s *service) (struct{}, error) {

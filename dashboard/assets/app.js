@@ -35,10 +35,16 @@ function localize(main) {
   for (const e of main.querySelectorAll("[data-zone]")) e.textContent = zoneFormat.resolvedOptions().timeZone;
 }
 
+function fieldInUse(field) {
+  if (field.type === "checkbox") return field.checked !== field.defaultChecked;
+  if (field === document.activeElement) return true;
+  if (field.options) return field.selectedIndex !== Math.max([...field.options].findIndex((option) => option.defaultSelected), 0);
+  return field.value !== field.defaultValue;
+}
+
 // inUse reports whether replacing the content would discard input or a selection.
 function inUse(main) {
-  return !getSelection().isCollapsed || main.matches(":active") ||
-    [...main.querySelectorAll("input")].some((input) => input === document.activeElement || input.value !== input.defaultValue);
+  return !getSelection().isCollapsed || main.matches(":active") || [...main.querySelectorAll("input, select")].some(fieldInUse);
 }
 
 // replaceContent keeps the keyboard focus, open sections and scroll positions.
@@ -50,7 +56,8 @@ function replaceContent(main, next) {
   const stateful = "details, pre, .scroll";
   const states = [...main.querySelectorAll(stateful)].map(({ open, scrollTop, scrollLeft }) => ({ open, scrollTop, scrollLeft }));
   main.replaceChildren(...next.childNodes);
-  main.dataset.refreshSeconds = next.dataset.refreshSeconds;
+  Object.assign(main.dataset, next.dataset);
+  document.getElementById("failure-counts").replaceWith(next.ownerDocument.getElementById("failure-counts"));
   main.querySelectorAll(stateful).forEach((e, i) => Object.assign(e, states[i]));
   if (position >= 0) alike()[position]?.focus({ preventScroll: true });
 }
@@ -65,14 +72,22 @@ async function fetchMain(search, signal, statuses = [200]) {
   return main;
 }
 
+// After a scan, a page waits this many times as long before it repeats that scan.
+const restFactor = 20;
+
+// keepFresh finishes the page's scan, and then replaces the content at intervals. It finishes each
+// further scan out of sight. A scan that the user has stopped ends the refreshing.
 async function keepFresh(main) {
   const stale = document.getElementById("stale");
   const frozen = document.getElementById("frozen");
-  while (Number(main.dataset.refreshSeconds) > 0) {
-    await new Promise((resolve) => setTimeout(resolve, main.dataset.refreshSeconds * 1000));
+  let scanTime = await finishScan(main);
+  while (Number(main.dataset.refreshSeconds) > 0 && main.dataset.scan !== "stopped") {
+    await new Promise((resolve) => setTimeout(resolve, Math.max(main.dataset.refreshSeconds * 1000, restFactor * scanTime)));
     if (document.hidden) continue;
     try {
       const next = await fetchMain(location.search, AbortSignal.timeout(15000), [200, 404]);
+      if (!inUse(main)) scanTime = await finishScan(next);
+      if (next.dataset.scan === "failed") throw new Error("the scan failed");
       frozen.hidden = !inUse(main);
       if (frozen.hidden) replaceContent(main, next);
       stale.hidden = true;
@@ -80,6 +95,14 @@ async function keepFresh(main) {
       stale.hidden = false;
     }
   }
+}
+
+// finishScan returns how many milliseconds it took.
+async function finishScan(main) {
+  const start = performance.now();
+  if (main.querySelector("#scan")) await scan(main, "a[data-continue]", replaceScanned);
+  if (main.querySelector("#causes") && beginsAtNewest) await scan(main, "a[rel=next]", mergeCauses);
+  return performance.now() - start;
 }
 
 const beginsAtNewest = !/[?&]after/.test(location.search);
@@ -170,8 +193,6 @@ addEventListener("DOMContentLoaded", () => {
   const main = document.querySelector("main");
   localize(document.body);
   keepFresh(main);
-  if (main.querySelector("#scan")) scan(main, "a[data-continue]", replaceScanned);
-  if (main.querySelector("#causes") && beginsAtNewest) scan(main, "a[rel=next]", mergeCauses);
 });
 
 addEventListener("keydown", (event) => {

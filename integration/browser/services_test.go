@@ -78,13 +78,7 @@ func TestWhatHappenedToAnOrderInAllServices(t *testing.T) { //nolint:paralleltes
 	}
 	base, _ := serve(t, dashboard.Config{Services: s.services, TraceURL: "https://jaeger.example/trace/{trace_id}"})
 	b := openBrowser(t, base)
-	inspect := func(name string) {
-		t.Helper()
-		b.inspect(name)
-		b.follow(".tools a", "中文")
-		b.inspect(name + "-chinese")
-		b.follow(".tools a", "English")
-	}
+	inspect := b.inspectInBothLanguages
 
 	b.visit("")
 	b.see(".problems", "receipts has messages parked in the broker: 3.")
@@ -95,6 +89,10 @@ func TestWhatHappenedToAnOrderInAllServices(t *testing.T) { //nolint:paralleltes
 	b.see("#unsubscribed", "parcel.sent")
 	b.see(".map a.bad", "ledger")
 	inspect("all-map")
+	b.follow("nav a", "Subscriptions")
+	b.see("h2", "billing ledger")
+	b.see("h2", "shipping labels")
+	inspect("all-subscriptions")
 
 	b.Keyboard.MustType(input.Slash)
 	b.MustInsertText("295")
