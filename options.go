@@ -118,7 +118,7 @@ type Options struct {
 	// FailedRetryInterval is the wait between attempts, after the immediate retries
 	// (ImmediateRetries). With a FailedRetryCount of 3 it is never used, unless
 	// ImmediateRetries is negative. If no retry setting is changed, ordered subscriptions
-	// wait 1, 2, 4 and up to 32 s instead, and then 70 s. Defaults to 1m0s.
+	// wait 1, 2, 4 and up to 32 s instead, and then 70 s. Defaults to 1 minute.
 	FailedRetryInterval time.Duration
 	// ImmediateRetries is how many failed attempts are repeated at once, before
 	// FailedRetryInterval applies. Negative: none. Defaults to 2.
@@ -137,8 +137,8 @@ type Options struct {
 
 	// SucceedMessageExpiredAfter is how long rows are kept after their success. A
 	// handler has its effect exactly once for as long as its inbox row is kept.
-	// Negative: a sent row is deleted at once, and an inbox row is kept for 24 h.
-	// Defaults to 24h0m0s.
+	// Negative: a sent row is deleted at once, and an inbox row is kept for 24 hours.
+	// Defaults to 24 hours.
 	SucceedMessageExpiredAfter time.Duration
 	// KeepOnlyIDsFor replaces SucceedMessageExpiredAfter for the inbox. A row loses its headers
 	// and body when it succeeds, so duplicates are dropped for this long at a fraction of the
@@ -147,13 +147,13 @@ type Options struct {
 	// of a quick handler wait in the broker; see docs/sizing.md. Defaults to none.
 	KeepOnlyIDsFor time.Duration
 	// FailedMessageExpiredAfter is how long rows are kept that failed permanently.
-	// Defaults to 360h0m0s.
+	// Defaults to 15 days.
 	FailedMessageExpiredAfter time.Duration
 	// CollectorCleaningInterval is the wait between two rounds of deleting expired
-	// rows. Defaults to 5m0s.
+	// rows. Defaults to 5 minutes.
 	CollectorCleaningInterval time.Duration
 	// CollectorBatchSize is the most rows that one statement deletes. Defaults to
-	// 1000.
+	// 1,000.
 	CollectorBatchSize int
 
 	// UseStorageLock lets only one instance at a time poll for rows without a live owner.
@@ -169,11 +169,11 @@ type Options struct {
 
 	// FallbackWindow is the lease of an instance: when an instance is killed, others
 	// take over its rows within this time and 2 s. On SQLite it must exceed the
-	// longest write transaction. Defaults to 15s.
+	// longest write transaction. Defaults to 15 seconds.
 	FallbackWindow time.Duration
 	// UnhandledAfter is how long a received message waits for a subscription
 	// before it fails permanently. If other instances had the subscription, it counts
-	// from when the last of them disappeared. Defaults to 1h0m0s.
+	// from when the last of them disappeared. Defaults to 1 hour.
 	UnhandledAfter time.Duration
 	// RetryUndecodableFor is how long after its arrival a message whose body cannot be decoded
 	// is retried, every 10 s, without counting attempts. Set it above the length of a rollout, so that
@@ -190,11 +190,11 @@ type Options struct {
 	// all later ones with its key wait. Defaults to none.
 	OptionalTopics []string
 	// PollInterval is the longest time for which a due row can go unnoticed. Defaults
-	// to 1s.
+	// to 1 second.
 	PollInterval time.Duration
 
-	// ConsumerCount is the number of receivers of each group. A group with an Ordered
-	// subscription always has one. Defaults to 1.
+	// ConsumerCount is the number of receivers of each group, which are the loops that take its messages
+	// from the broker. A group with an Ordered subscription always has one. Defaults to 1.
 	ConsumerCount int
 	// Concurrency is the number of workers of each group. If it is not set, a subscription also gets
 	// one spare worker while long handlers of others occupy them all, as far as that leaves about half of a SQL
@@ -207,7 +207,7 @@ type Options struct {
 	// adds as many as a distant database needs. A negative value means no limit. Defaults to 3.
 	EngineConnections int
 	// SendWindow is the most messages that are being sent at once. Messages with a
-	// key have a window of their own, of the same size. Defaults to 4000.
+	// key have a window of their own, of the same size. Defaults to 4,000.
 	SendWindow int
 	// KeyRun is the most consecutive messages of one ordering key that are sent before they are
 	// recorded. A value such as 100 makes a busy key faster. After a crash the whole run is sent
@@ -220,17 +220,17 @@ type Options struct {
 	// any instance can take them, before its group stops receiving. It does not count
 	// retries without a key, and applies to messages with a key only while they keep all
 	// workers busy with more than snoozes and retries. It does not apply to a subscription with
-	// OwnWorkers, a limit across instances or an open circuit breaker. Defaults to 200000.
+	// OwnWorkers, a limit across instances or an open circuit breaker. Defaults to 200,000.
 	MaxInboxBacklog int
 	// MaxOrderedBacklog is how many messages with a key may wait for an Ordered subscription
 	// even if its workers are idle, which happens when a few keys are blocked. Then its group
 	// stops receiving, and Health reports a stall. A negative value means no limit. If only
-	// MaxInboxBacklog is set, this is the larger of that and 200000. Defaults to 250000.
+	// MaxInboxBacklog is set, this is the larger of that and 200,000. Defaults to 250,000.
 	MaxOrderedBacklog int
 	// MaxInFlightBytes is the size of the headers and bodies in memory at which the outbox,
 	// and each group, stops loading messages. A single larger message is still processed.
 	// A subscription with a limit across instances counts separately, and so does the
-	// transport's prefetch. Defaults to 33554432.
+	// transport's prefetch. Defaults to 32 MiB.
 	MaxInFlightBytes int
 	// HandlerTimeout ends the context of a handler after this time. The waits for the inbox transaction
 	// and for the message's encryption key do not count. Without a timeout, a handler that hangs keeps
@@ -241,12 +241,12 @@ type Options struct {
 	HandlerTimeout time.Duration
 	// StopTimeout bounds Stop, as the context given to it does. Handlers and sends may
 	// finish until 3 s before the end; with less than 15 s, until a fifth of the time
-	// is left. Defaults to 25s.
+	// is left. Defaults to 25 seconds.
 	StopTimeout time.Duration
 	// StallTimeout is how long a subscription may have work without one success, and
 	// due messages may wait without progress, before Health reports a stall. Set it
 	// above the duration of your slowest handler without a timeout. Storage and transport failures are
-	// reported sooner, within FallbackWindow. Defaults to 5m0s.
+	// reported sooner, within FallbackWindow. Defaults to 5 minutes.
 	StallTimeout time.Duration
 	// SkipMigrations leaves the creation of the tables to the operator. Defaults to
 	// false.
@@ -260,21 +260,21 @@ type Options struct {
 	// to "#", any topic.
 	AllowedReplyTopics []string
 
-	// MaxBodySize is the most bytes of a published body. Defaults to 16777216.
+	// MaxBodySize is the most bytes of a published body. Defaults to 16 MiB.
 	MaxBodySize int
 	// MaxHeaders is the most headers that a publisher may add to a message.
 	// Defaults to 256.
 	MaxHeaders int
 	// MaxHeaderBytes is the most bytes of all headers of a published message,
 	// names and values together. RabbitMQ accepts a little less than its frame_max,
-	// by default 128 KiB. Defaults to 65536.
+	// by default 128 KiB. Defaults to 64 KiB.
 	MaxHeaderBytes int
 	// MaxReceivedBodySize is the largest body that is handled. A larger message fails
 	// permanently and is kept whole, so it can be retried with a higher limit. The default is
-	// never below MaxBodySize. Defaults to 67108864.
+	// never below MaxBodySize. Defaults to 64 MiB.
 	MaxReceivedBodySize int
 	// MaxReceivedHeaders is like MaxReceivedBodySize, for the number of headers. The default is
-	// never below twice MaxHeaders. Defaults to 4096.
+	// never below twice MaxHeaders. Defaults to 4,096.
 	MaxReceivedHeaders int
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/subscribe"
@@ -59,6 +60,49 @@ func specialDefaults() map[string]struct {
 	}
 }
 
+// unit is a measure in which comments give a default.
+type unit struct {
+	size             int64
+	singular, plural string
+}
+
+// inLargestUnit writes n in the first of the units that divides it.
+func inLargestUnit(n int64, units ...unit) string {
+	for _, u := range units {
+		if n == u.size {
+			return "1 " + u.singular
+		}
+		if n%u.size == 0 {
+			return fmt.Sprint(n/u.size, " ", u.plural)
+		}
+	}
+	return fmt.Sprint(n)
+}
+
+// inWords writes an option's default as its comment must: "15 days", "32 MiB" or "200,000".
+func inWords(name string, value reflect.Value) string {
+	const day = 24 * time.Hour
+	if value.IsZero() && value.Kind() != reflect.Bool {
+		return "none"
+	}
+	switch v := value.Interface().(type) {
+	case time.Duration:
+		if v == day {
+			return "24 hours"
+		}
+		return inLargestUnit(int64(v), unit{int64(day), "day", "days"}, unit{int64(time.Hour), "hour", "hours"},
+			unit{int64(time.Minute), "minute", "minutes"}, unit{int64(time.Second), "second", "seconds"})
+	case int:
+		if strings.HasSuffix(name, "Bytes") || strings.HasSuffix(name, "BodySize") {
+			return inLargestUnit(int64(v), unit{1 << 20, "MiB", "MiB"}, unit{1 << 10, "KiB", "KiB"})
+		}
+		if v >= 1000 {
+			return fmt.Sprintf("%d,%03d", v/1000, v%1000)
+		}
+	}
+	return fmt.Sprint(value)
+}
+
 // Case C192: what the documentation says of a default is what the code does.
 func TestOptionCommentsStateTheirDefaults(t *testing.T) {
 	t.Parallel()
@@ -87,11 +131,7 @@ func TestOptionCommentsStateTheirDefaults(t *testing.T) {
 			}
 			continue
 		}
-		want := fmt.Sprint(v.Field(i))
-		if v.Field(i).IsZero() && v.Field(i).Kind() != reflect.Bool {
-			want = "none"
-		}
-		if text != want {
+		if want := inWords(name, v.Field(i)); text != want {
 			t.Errorf("%s is said to default to %s, but it does to %s", name, text, want)
 		}
 	}

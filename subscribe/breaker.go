@@ -14,16 +14,16 @@ const maxBreakerWindow = 1000
 // BreakerConfig configures CircuitBreaker. The zero value suits most subscriptions.
 type BreakerConfig struct {
 	// Window is the number of recent messages that the breaker considers, each with its latest
-	// result. It is at most 1000. Defaults to 20.
+	// result. It is at most 1,000. Defaults to 20.
 	Window int
 	// FailureRatio is the share of Window that must have failed for the breaker to open. It is
 	// at most 1. Defaults to 0.8.
 	FailureRatio float64
 	// ProbeInterval is the wait before the first probe. It doubles with each further one, but only
 	// after 60 probes if the breaker had closed less than MaxProbeInterval before it opened. Defaults
-	// to 1s, or to MaxProbeInterval if that is shorter.
+	// to 1 second, or to MaxProbeInterval if that is shorter.
 	ProbeInterval time.Duration
-	// MaxProbeInterval is the longest wait between probes. Defaults to 30s, or to ProbeInterval if
+	// MaxProbeInterval is the longest wait between probes. Defaults to 30 seconds, or to ProbeInterval if
 	// that is longer.
 	MaxProbeInterval time.Duration
 }
