@@ -1,6 +1,6 @@
 // Package gocap provides reliable messages between Go services. You publish a message in
 // your own database transaction (the outbox), and gocap sends it after the commit. The
-// receiver stores it (the inbox) and calls your handler, with retries.
+// receiving service stores it (the inbox) and calls your handler, with retries.
 //
 // Applications import [github.com/capbus/gocap/cap]. This package holds [Options], which
 // cap aliases.

@@ -75,7 +75,7 @@ func TestABodyThatDoesNotDecodeCanBeRequeuedAfterTheFix(t *testing.T) {
 		const body = `{"id": "seven", "new": true}`
 		var failures []cap.FailedInfo
 		old := testrig.New(t, cap.Options{FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { failures = append(failures, info) }},
-			subscribe.To("t", func(context.Context, ProductDeleted) error { t.Error("it was handled"); return nil }))
+			subscribe.To("t", func(context.Context, struct{ ID int }) error { t.Error("it was handled"); return nil }))
 		if err := old.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}

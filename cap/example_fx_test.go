@@ -5,6 +5,7 @@ package cap_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 
 	"go.uber.org/fx"
 
@@ -13,6 +14,8 @@ import (
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
+
+type ProductDeleted struct{ ID int }
 
 // Files is a service that deletes the files of deleted products.
 type Files struct{ deleted chan int }
@@ -27,7 +30,7 @@ func ExampleModule() {
 	var files *Files
 	app := fx.New(
 		fx.NopLogger,
-		fx.Supply(cap.Options{DefaultGroupName: "files", Registry: &subscribe.Registry{}, Logger: quietLogger()}),
+		fx.Supply(cap.Options{DefaultGroupName: "files", Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler)}),
 		cap.ProvideStorage(memstore.New, memstore.Config{}),
 		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		fx.Provide(
@@ -53,39 +56,7 @@ func ExampleModule() {
 	// Output: deleted the files of product 7
 }
 
-// The handlers of a service that are fields of a struct, and its constructor in
-// the container.
-func ExampleHandlers() {
-	var publisher cap.Publisher
-	var coupons *Coupons
-	app := fx.New(
-		fx.NopLogger,
-		fx.Supply(cap.Options{Registry: &subscribe.Registry{}, Logger: quietLogger()}),
-		cap.ProvideStorage(memstore.New, memstore.Config{}),
-		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
-		fx.Provide(
-			NewCoupons,
-			cap.Module,
-		),
-		cap.Handlers(func(c *Coupons) ([]subscribe.Subscription, error) { return subscribe.Tagged(c) }),
-		fx.Populate(&publisher, &coupons),
-	)
-	ctx := context.Background()
-	if err := app.Start(ctx); err != nil {
-		panic(err)
-	}
-	if err := publisher.Publish(ctx, cap.NoTx, "product.deleted", ProductDeleted{ID: 7}); err != nil {
-		panic(err)
-	}
-	fmt.Println(<-coupons.done)
-	if err := app.Stop(ctx); err != nil {
-		panic(err)
-	}
-	// Output: no coupons for product 7
-}
-
-// Two buses in one application: each is private to a module, and the world sees
-// what it publishes with, by a name.
+// Two buses in one application. Each is private to its module, which exports a named Publisher.
 func ExampleModule_private() {
 	module := func(name string, handlers ...any) fx.Option {
 		return fx.Module(name,
@@ -106,7 +77,6 @@ func ExampleModule_private() {
 	handled := make(chan string)
 	app := fx.New(
 		fx.NopLogger,
-		fx.Provide(quietLogger),
 		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		module("orders"),
 		module("billing", func() subscribe.Subscription {

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 // A permanently failed message is found, and handled again once the cause is fixed.
@@ -16,14 +19,24 @@ func ExampleBus_Operator() {
 	ctx := context.Background()
 	handled, failed := make(chan string, 1), make(chan string, 1)
 	repaired := false
-	bus := exampleBus(subscribe.To("invoice.due", func(_ context.Context, no string) error {
-		if !repaired {
-			failed <- no
-			return subscribe.Reject(errors.New("no printer"))
-		}
-		handled <- no
-		return nil
-	}))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop", Logger: slog.New(slog.DiscardHandler),
+		Subscriptions: []subscribe.Subscription{subscribe.To("invoice.due", func(_ context.Context, no string) error {
+			if !repaired {
+				failed <- no
+				return subscribe.Reject(errors.New("no printer"))
+			}
+			handled <- no
+			return nil
+		})},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 	_ = bus.Publish(ctx, cap.NoTx, "invoice.due", "4711")
 	<-failed
@@ -53,7 +66,16 @@ func ExampleBus_Operator() {
 
 func ExampleBus_Cancel() {
 	ctx := context.Background()
-	bus := exampleBus()
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	id := cap.NewID()

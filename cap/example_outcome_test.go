@@ -4,30 +4,42 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// RetryAfter is a failed attempt, and says when the next one comes.
+// The handler fails its attempt, and chooses the wait before the next one.
 func ExampleSubscribe_retryAfter() {
 	ctx := context.Background()
 	handled := make(chan string)
-	bus := exampleBus(subscribe.To("order.paid", func(ctx context.Context, _ int) error {
-		info, _ := cap.InfoFromContext(ctx)
-		handled <- fmt.Sprint("attempt ", info.Attempt)
-		if info.Attempt == 1 {
-			return subscribe.RetryAfter(10*time.Millisecond, errors.New("429 too many requests"))
-		}
-		return nil
-	}))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop", Logger: slog.New(slog.DiscardHandler),
+		Subscriptions: []subscribe.Subscription{subscribe.To("order.paid", func(ctx context.Context, _ int) error {
+			info, _ := cap.InfoFromContext(ctx)
+			handled <- fmt.Sprint("attempt ", info.Attempt)
+			if info.Attempt == 1 {
+				return subscribe.RetryAfter(10*time.Millisecond, errors.New("429 too many requests"))
+			}
+			return nil
+		})},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
-	publish(bus, "order.paid", 7)
+	if err := bus.Publish(ctx, cap.NoTx, "order.paid", 7); err != nil {
+		panic(err)
+	}
 	fmt.Println(<-handled)
 	fmt.Println(<-handled)
 	// Output:
@@ -35,23 +47,35 @@ func ExampleSubscribe_retryAfter() {
 	// attempt 2
 }
 
-// Snooze puts a message off. It is no attempt.
+// The message is postponed, which does not count as an attempt.
 func ExampleSubscribe_snooze() {
 	ctx := context.Background()
 	handled := make(chan string)
 	open := false
-	bus := exampleBus(subscribe.To("order.paid", func(ctx context.Context, _ int) error {
-		info, _ := cap.InfoFromContext(ctx)
-		handled <- fmt.Sprintf("open: %t, attempt %d", open, info.Attempt)
-		if !open {
-			open = true
-			return subscribe.Snooze(10 * time.Millisecond)
-		}
-		return nil
-	}, subscribe.FailedRetryCount(1)))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+		Subscriptions: []subscribe.Subscription{subscribe.To("order.paid", func(ctx context.Context, _ int) error {
+			info, _ := cap.InfoFromContext(ctx)
+			handled <- fmt.Sprintf("open: %t, attempt %d", open, info.Attempt)
+			if !open {
+				open = true
+				return subscribe.Snooze(10 * time.Millisecond)
+			}
+			return nil
+		}, subscribe.FailedRetryCount(1))},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
-	publish(bus, "order.paid", 7)
+	if err := bus.Publish(ctx, cap.NoTx, "order.paid", 7); err != nil {
+		panic(err)
+	}
 	fmt.Println(<-handled)
 	fmt.Println(<-handled)
 	// Output:
@@ -59,11 +83,45 @@ func ExampleSubscribe_snooze() {
 	// open: true, attempt 1
 }
 
-var errNoSuchProduct = errors.New("no such product")
+// The handler's context ends at the timeout, and the message is retried.
+func ExampleSubscribe_timeout() {
+	ctx := context.Background()
+	handled := make(chan string)
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop", Logger: slog.New(slog.DiscardHandler),
+		Subscriptions: []subscribe.Subscription{subscribe.To("order.paid", func(ctx context.Context, _ int) error {
+			info, _ := cap.InfoFromContext(ctx)
+			if info.Attempt == 1 {
+				<-ctx.Done() // a call that hangs
+				handled <- context.Cause(ctx).Error()
+				return ctx.Err()
+			}
+			handled <- fmt.Sprintf("attempt %d", info.Attempt)
+			return nil
+		}, subscribe.Timeout(20*time.Millisecond))},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
+	defer func() { _ = bus.Stop(ctx) }()
 
-// A policy by kinds of errors, for all handlers: here what is not there is given
-// up at once. OnError in subscribe.With is for one subscription.
+	if err := bus.Publish(ctx, cap.NoTx, "order.paid", 7); err != nil {
+		panic(err)
+	}
+	fmt.Println(<-handled)
+	fmt.Println(<-handled)
+	// Output:
+	// handler took longer than 20ms: context deadline exceeded
+	// attempt 2
+}
+
+// This middleware rejects the messages of unknown products in all handlers. For one subscription, pass it to subscribe.With.
 func ExampleOptions_middleware() {
+	errNoSuchProduct := errors.New("no such product")
 	ctx := context.Background()
 	failed := make(chan cap.FailedInfo)
 	giveUp := subscribe.OnError(func(_ context.Context, err error) error {
@@ -76,11 +134,11 @@ func ExampleOptions_middleware() {
 		Storage:                 memstore.New(memstore.Config{}),
 		Transport:               memqueue.New(memqueue.Config{}),
 		Registry:                &subscribe.Registry{},
-		Logger:                  quietLogger(),
+		Logger:                  slog.New(slog.DiscardHandler),
 		Middleware:              []subscribe.Middleware{giveUp},
 		FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { failed <- info },
-		Subscriptions: []subscribe.Subscription{subscribe.To("product.priced", func(_ context.Context, p ProductPriced) error {
-			return fmt.Errorf("product %d: %w", p.ID, errNoSuchProduct)
+		Subscriptions: []subscribe.Subscription{subscribe.To("product.priced", func(_ context.Context, id int) error {
+			return fmt.Errorf("product %d: %w", id, errNoSuchProduct)
 		}, subscribe.Group("coupon"))},
 	})
 	if err != nil {
@@ -91,61 +149,10 @@ func ExampleOptions_middleware() {
 	}
 	defer func() { _ = bus.Stop(ctx) }()
 
-	publish(bus, "product.priced", ProductPriced{ID: 7})
+	if err := bus.Publish(ctx, cap.NoTx, "product.priced", 7); err != nil {
+		panic(err)
+	}
 	info := <-failed
 	fmt.Printf("%s, after %d attempt\n", info.LastError, info.Attempts)
 	// Output: product 7: no such product, after 1 attempt
-}
-
-// Middleware runs in the order given, and sees message, attempt and error.
-func ExampleSubscribe_middleware() {
-	ctx := context.Background()
-	done := make(chan struct{})
-	step := func(name string) subscribe.Middleware {
-		return func(next subscribe.Handler) subscribe.Handler {
-			return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
-				info, _ := cap.InfoFromContext(ctx)
-				fmt.Printf("%s: %s, attempt %d\n", name, m.Topic, info.Attempt)
-				err := next.Handle(ctx, m)
-				fmt.Printf("%s: %v\n", name, err)
-				return err
-			})
-		}
-	}
-	last := func(next subscribe.Handler) subscribe.Handler {
-		return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
-			defer close(done)
-			return next.Handle(ctx, m)
-		})
-	}
-	bus := exampleBus(subscribe.To("order.paid", func(context.Context, int) error {
-		fmt.Println("handler")
-		return nil
-	}, subscribe.With(last, step("outer"), step("inner"))))
-	defer func() { _ = bus.Stop(ctx) }()
-
-	publish(bus, "order.paid", 7)
-	<-done
-	// Output:
-	// outer: order.paid, attempt 1
-	// inner: order.paid, attempt 1
-	// handler
-	// inner: <nil>
-	// outer: <nil>
-}
-
-// Bodies that are ready, such as files or protocol buffers, in a bus whose other
-// messages are JSON.
-func ExampleWithCodec() {
-	ctx := context.Background()
-	handled := make(chan []byte)
-	bus := exampleBus(subscribe.To("image.added", func(_ context.Context, image []byte) error {
-		handled <- image
-		return nil
-	}, subscribe.Codec(transport.Bytes)))
-	defer func() { _ = bus.Stop(ctx) }()
-
-	publish(bus, "image.added", []byte("GIF89a\x00\xff"), cap.WithCodec(transport.Bytes))
-	fmt.Printf("%q\n", <-handled)
-	// Output: "GIF89a\x00\xff"
 }

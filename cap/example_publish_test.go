@@ -4,49 +4,38 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-type ProductDeleted struct {
-	ID int `json:"id"`
-}
-
-// exampleBus is a running bus on the memory adapters, with subscriptions of its
-// own. A service has sqlite.Open and the like instead.
-func exampleBus(subs ...subscribe.Subscription) *cap.Bus {
+// The message of a transaction that is rolled back is never sent. The overview shows the same with gorm.
+func ExampleBus_Publish() {
+	type ProductDeleted struct{ ID int }
+	ctx := context.Background()
+	handled := make(chan ProductDeleted)
 	bus, err := cap.New(cap.Options{
-		Storage:          memstore.New(memstore.Config{}),
-		Transport:        memqueue.New(memqueue.Config{}),
-		Registry:         &subscribe.Registry{},
-		Subscriptions:    subs,
-		DefaultGroupName: "files",
-		Logger:           quietLogger(),
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+		Subscriptions: []subscribe.Subscription{subscribe.To("product.deleted", func(_ context.Context, p ProductDeleted) error {
+			handled <- p
+			return nil
+		})},
 	})
 	if err != nil {
 		panic(err)
 	}
-	if err := bus.Start(context.Background()); err != nil {
+	if err := bus.Start(ctx); err != nil {
 		panic(err)
 	}
-	return bus
-}
-
-// A message is part of the transaction: what is rolled back never leaves.
-func ExampleBus_Publish() {
-	ctx := context.Background()
-	handled := make(chan ProductDeleted)
-	bus := exampleBus(subscribe.To("product.deleted", func(_ context.Context, p ProductDeleted) error {
-		handled <- p
-		return nil
-	}))
 	defer func() { _ = bus.Stop(ctx) }()
 
-	err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+	err = bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		if err := bus.Publish(ctx, tx, "product.deleted", ProductDeleted{ID: 1}); err != nil {
 			return err
 		}
@@ -65,35 +54,62 @@ func ExampleBus_Publish() {
 	// handled: {2}
 }
 
-// Without a transaction the message is committed when Publish returns.
-func ExampleBus_Publish_noTx() {
+// Messages with one key are handled in the order of their commits, through
+// retries.
+func ExampleWithKey() {
 	ctx := context.Background()
 	handled := make(chan string)
-	bus := exampleBus(subscribe.To("greeting", func(_ context.Context, s string) error {
-		handled <- s
-		return nil
-	}))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop", Logger: slog.New(slog.DiscardHandler),
+		Subscriptions: []subscribe.Subscription{subscribe.To("account.changed", func(ctx context.Context, change string) error {
+			info, _ := cap.InfoFromContext(ctx)
+			if change == "opened" && info.Attempt < 3 {
+				return errors.New("the ledger is locked")
+			}
+			handled <- change
+			return nil
+		}, subscribe.OrderedWith("accounts"))},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
-	if err := bus.Publish(ctx, nil, "greeting", "forgot the transaction"); err != nil {
-		fmt.Println(err)
+	for _, change := range []string{"opened", "filled", "closed"} {
+		if err := bus.Publish(ctx, cap.NoTx, "account.changed", change, cap.WithKey("account-7")); err != nil {
+			panic(err)
+		}
 	}
-	if err := bus.Publish(ctx, cap.NoTx, "greeting", "hello"); err != nil {
-		fmt.Println(err)
+	for range 3 {
+		fmt.Println(<-handled)
 	}
-	fmt.Println(<-handled)
 	// Output:
-	// cap: publish greeting: no transaction: the transaction is nil, and the context carries none; give the transaction, or cap.NoTx to publish without one
-	// hello
+	// opened
+	// filled
+	// closed
 }
 
 func ExampleWithDelay() {
 	ctx := context.Background()
 	handled := make(chan string)
-	bus := exampleBus(subscribe.To("reminder", func(_ context.Context, s string) error {
-		handled <- s
-		return nil
-	}))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+		Subscriptions: []subscribe.Subscription{subscribe.To("reminder", func(_ context.Context, s string) error {
+			handled <- s
+			return nil
+		})},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	begun := time.Now()
@@ -104,10 +120,19 @@ func ExampleWithDelay() {
 	// Output: your cart true
 }
 
-// The same id twice is one message. The transaction stays usable.
+// A second message with the same id is refused. The transaction stays usable.
 func ExampleWithID() {
 	ctx := context.Background()
-	bus := exampleBus()
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	id := cap.NewID()
@@ -120,19 +145,55 @@ func ExampleWithID() {
 	// known already: true
 }
 
-// For gives Publish the type of the transaction, so that the compiler checks it;
-// a service on database/sql says For[*sql.Tx](bus).
+// This body is sent as it is, although the bus encodes its other messages as JSON.
+func ExampleWithCodec() {
+	ctx := context.Background()
+	handled := make(chan []byte)
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+		Subscriptions: []subscribe.Subscription{subscribe.To("image.added", func(_ context.Context, image []byte) error {
+			handled <- image
+			return nil
+		}, subscribe.Codec(transport.Bytes))},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
+	defer func() { _ = bus.Stop(ctx) }()
+
+	if err := bus.Publish(ctx, cap.NoTx, "image.added", []byte("GIF89a\x00\xff"), cap.WithCodec(transport.Bytes)); err != nil {
+		panic(err)
+	}
+	fmt.Printf("%q\n", <-handled)
+	// Output: "GIF89a\x00\xff"
+}
+
+// For lets the compiler check the type of the transaction. With database/sql, use For[*sql.Tx].
 func ExampleFor() {
 	ctx := context.Background()
 	handled := make(chan string)
-	bus := exampleBus(subscribe.To("t", func(_ context.Context, s string) error {
-		handled <- s
-		return nil
-	}))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+		Subscriptions: []subscribe.Subscription{subscribe.To("t", func(_ context.Context, s string) error {
+			handled <- s
+			return nil
+		})},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	publisher := cap.For[*memstore.Tx](bus)
-	err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+	err = bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		return publisher.Publish(ctx, tx.(*memstore.Tx), "t", "checked")
 	})
 	fmt.Println(<-handled, err)

@@ -27,10 +27,20 @@ func ExampleSubscribe_orderedWith() {
 		handled <- "closed " + account
 		return nil
 	}
-	bus := startExampleBus(
-		subscribe.To("account.opened", open, subscribe.OrderedWith("accounts")),
-		subscribe.To("account.closed", closeAccount, subscribe.OrderedWith("accounts")),
-	)
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop", Logger: slog.New(slog.DiscardHandler),
+		Subscriptions: []subscribe.Subscription{
+			subscribe.To("account.opened", open, subscribe.OrderedWith("accounts")),
+			subscribe.To("account.closed", closeAccount, subscribe.OrderedWith("accounts")),
+		},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	for _, topic := range []string{"account.opened", "account.closed"} {
@@ -60,10 +70,20 @@ func ExampleSubscribe_sequential() {
 		handled <- "closed " + account
 		return nil
 	}
-	bus := startExampleBus(
-		subscribe.To("account.opened", open, subscribe.Sequential("accounts")),
-		subscribe.To("account.closed", closeAccount, subscribe.Sequential("accounts")),
-	)
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop", Logger: slog.New(slog.DiscardHandler),
+		Subscriptions: []subscribe.Subscription{
+			subscribe.To("account.opened", open, subscribe.Sequential("accounts")),
+			subscribe.To("account.closed", closeAccount, subscribe.Sequential("accounts")),
+		},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	for _, topic := range []string{"account.opened", "account.closed"} {
@@ -80,41 +100,4 @@ func ExampleSubscribe_sequential() {
 	// Output:
 	// opened 17
 	// closed 17
-}
-
-// A sum is the same in any order, although the publisher gives its messages a key.
-func ExampleSubscribe_unordered() {
-	ctx := context.Background()
-	amounts := make(chan int, 2)
-	bus := startExampleBus(subscribe.To("account.credited", func(_ context.Context, cents int) error {
-		amounts <- cents
-		return nil
-	}, subscribe.Unordered()))
-	defer func() { _ = bus.Stop(ctx) }()
-
-	for _, cents := range []int{100, 250} {
-		if err := bus.Publish(ctx, cap.NoTx, "account.credited", cents, cap.WithKey("account-17")); err != nil {
-			panic(err)
-		}
-	}
-	fmt.Println(<-amounts + <-amounts)
-	// Output: 350
-}
-
-func startExampleBus(subs ...subscribe.Subscription) *cap.Bus {
-	bus, err := cap.New(cap.Options{
-		Storage:          memstore.New(memstore.Config{}),
-		Transport:        memqueue.New(memqueue.Config{}),
-		Registry:         &subscribe.Registry{},
-		DefaultGroupName: "shop",
-		Logger:           slog.New(slog.DiscardHandler),
-		Subscriptions:    subs,
-	})
-	if err != nil {
-		panic(err)
-	}
-	if err := bus.Start(context.Background()); err != nil {
-		panic(err)
-	}
-	return bus
 }

@@ -6,17 +6,29 @@ import (
 	"fmt"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 // A use case commits by itself, or as a part of its caller's transaction.
 func ExampleBus_JoinTx() {
 	ctx := context.Background()
 	handled := make(chan string, 2)
-	bus := exampleBus(subscribe.To("order.placed", func(_ context.Context, item string) error {
-		handled <- item
-		return nil
-	}))
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+		Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+		Subscriptions: []subscribe.Subscription{subscribe.To("order.placed", func(_ context.Context, item string) error {
+			handled <- item
+			return nil
+		})},
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(ctx); err != nil {
+		panic(err)
+	}
 	defer func() { _ = bus.Stop(ctx) }()
 
 	place := func(ctx context.Context, item string) error {
@@ -45,15 +57,25 @@ func ExampleWithDerivedID() {
 	orderID := cap.NewID()
 	runOnEmptyDatabase := func() string {
 		paid := make(chan string, 1)
-		bus := exampleBus( //nolint:contextcheck // the bus outlives the context of its start
-			subscribe.To("order.placed", func(ctx context.Context, item string) error {
-				return cap.Publish(ctx, nil, "order.paid", item, cap.WithDerivedID("payment"))
-			}),
-			subscribe.To("order.paid", func(_ context.Context, m *cap.Message) error {
-				paid <- m.ID
-				return nil
-			}),
-		)
+		bus, err := cap.New(cap.Options{
+			Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}),
+			Registry: &subscribe.Registry{}, DefaultGroupName: "shop",
+			Subscriptions: []subscribe.Subscription{
+				subscribe.To("order.placed", func(ctx context.Context, item string) error {
+					return cap.Publish(ctx, nil, "order.paid", item, cap.WithDerivedID("payment"))
+				}),
+				subscribe.To("order.paid", func(_ context.Context, m *cap.Message) error {
+					paid <- m.ID
+					return nil
+				}),
+			},
+		})
+		if err != nil {
+			panic(err)
+		}
+		if err := bus.Start(ctx); err != nil {
+			panic(err)
+		}
 		defer func() { _ = bus.Stop(ctx) }()
 
 		if err := bus.Publish(ctx, cap.NoTx, "order.placed", "lamp", cap.WithID(orderID)); err != nil {

@@ -48,8 +48,16 @@ type Outgoing struct {
 	Opts  []PublishOption
 }
 
-// Publish is Bus.Publish on the bus whose handler runs with ctx, else on the
-// default one. It returns ErrNoBus if there is none.
+// Publish writes a message for topic to the outbox, in your database transaction tx. The message is sent
+// after the commit, and never after a rollback. By default, msg is encoded as JSON.
+//
+// tx is the transaction that also writes your own rows, such as a *gorm.DB or a *sql.Tx; see [Tx].
+// In a handler, pass nil to publish in the inbox transaction. Pass [NoTx] to commit the message by itself.
+// If Publish returns an error other than [ErrDuplicate], roll the transaction back,
+// or your rows commit without their message.
+//
+// With a handler's context, Publish uses that handler's bus. Otherwise it uses the [Default] bus, which [New] sets,
+// and returns [ErrNoBus] if there is none. [Bus.Publish] describes the encoding and the other errors.
 func Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishOption) error {
 	b, err := busFrom(ctx)
 	if err != nil {
@@ -58,8 +66,7 @@ func Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishO
 	return b.Publish(ctx, tx, topic, msg, opts...)
 }
 
-// PublishMany is Bus.PublishMany on the bus whose handler runs with ctx, else on
-// the default one. It returns ErrNoBus if there is none.
+// PublishMany is like [Publish], for several messages. It stores all of them or none.
 func PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 	b, err := busFrom(ctx)
 	if err != nil {

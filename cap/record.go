@@ -106,7 +106,7 @@ func (b *Bus) encodeHeaders(m *Message, key string) ([]byte, error) {
 }
 
 // checkAfterHooks refuses invalid headers, and those that no longer agree with the message's row.
-// With another id, for example, a receiver could drop the message as a duplicate.
+// With another id, for example, an inbox could drop the message as a duplicate.
 func checkAfterHooks(m *Message, key string, plain bool) error {
 	for _, h := range [...]struct{ name, want string }{
 		{transport.HeaderID, m.ID}, {transport.HeaderTopic, m.Topic}, {transport.HeaderKey, key},

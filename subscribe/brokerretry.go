@@ -24,7 +24,7 @@ import (
 //
 // There is no inbox transaction: cap.TxFromContext fails, and cap.Publish needs the
 // handler's own transaction or cap.NoTx. Reject parks the message at once. RetryAfter
-// is a failed attempt that waits for ttl. Snooze costs no attempt, but occupies a
+// is a failed attempt that waits for ttl. Snooze does not count as an attempt, but occupies a
 // prefetch slot, for at most ttl or ten minutes. A delivery that matches no
 // subscription is a failed attempt.
 //

@@ -1,9 +1,3 @@
-// Package gormstore keeps the outbox and the inbox in a SQL database that the
-// application opens with gorm. It supports SQLite 3.35, PostgreSQL 13, MariaDB 10.6,
-// MySQL 8.0 and their later versions, and imports no driver.
-//
-// Its statements run directly on the connection pool, bypassing gorm's callbacks,
-// hooks and logger.
 package gormstore
 
 import (

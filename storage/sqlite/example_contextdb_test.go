@@ -43,6 +43,7 @@ func Example_contextDB() {
 	}
 	bus, err := cap.New(cap.Options{
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), Logger: slog.New(slog.DiscardHandler),
+		Registry:      &subscribe.Registry{},
 		Subscriptions: []subscribe.Subscription{subscribe.To("order.placed", charge, subscribe.Group("billing"))},
 	})
 	check(err)

@@ -161,7 +161,7 @@ func table() []row {
 		// Adapters know their own kind and any client library. Those in memory have
 		// none, and gormstore has no driver.
 		adapter("transport/*", "transport/transporttest", "*"),
-		adapter("storage/*", "storage/storagetest", "*").withTests("cap", "subscribe", "transport/memqueue"), // for examples with a bus
+		adapter("storage/*", "storage/storagetest", "*").withTests("cap", "cap/captest", "subscribe", "transport/memqueue"), // for examples with a bus
 		adapter("idempotency/*", "idempotency/trackertest", "*"),
 		adapter("transport/memqueue", "transport/transporttest"),
 		{pkg: "transport/cutover", ours: helpers("transport", "transport/*"), testOurs: []string{"transport/transporttest", "transport/memqueue"}},
