@@ -160,3 +160,26 @@ jobs:
         with:
           go-version: ${{ matrix.go }}
       - run: go test -short ./...
+
+  # It runs once the repository's owner has turned it on; see "Releasing" in docs/internals/testing.md.
+  pages:
+    if: github.event_name == 'push' && vars.PUBLISH_MANUAL == 'true'
+    needs: change
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    concurrency: pages
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/site
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: _site
+      - id: deploy
+        uses: actions/deploy-pages@v4
