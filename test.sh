@@ -50,7 +50,7 @@ debian_packages() {
 
 # main_packages prints the packages of a plain ./test.sh, and other_packages the rest of the root module.
 others='^./(cmd|cap/capotel|idempotency/redistracker|internal/(cli|remoting|sqltx/driver/mysqlpool|testkit/(archtest|cmd|simulation))'
-others+='|examples/(brokers|cqrs|hello|idempotent|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)'
+others+='|examples/(brokers|cqrs|hello|idempotent|jobs|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)'
 others+='|storage/(mongodb|mysql|pgxstore|pgxtx|sqlite|storagetest)|transport/(kafka|nats|redis|rocketmq|sqs|sqlqueue/mysqlqueue))(/|$)|^./codec$'
 packages() {
 	go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed "s|^$(go list -m)|.|"

@@ -54,14 +54,14 @@ func (o *publishOptions) fail(format string, args ...any) {
 // NewID returns a new message id: a UUID of version 7.
 func NewID() string { return storage.ID(ids.New()).String() }
 
-// WithID sets the message id, which must be a UUID. Reusing an id is ErrDuplicate for
-// as long as the first message is in the outbox table.
+// WithID sets the message id, which must be a UUID, such as one from [NewID] or [IDFor]. Reusing an
+// id is ErrDuplicate for as long as the first message is in the outbox table.
 func WithID(id string) PublishOption {
 	id = strings.Clone(id)
 	return func(o *publishOptions) {
 		parsed, err := storage.ParseID(id)
 		if err != nil {
-			o.fail("WithID %q: %w; cap.NewID makes one", id, err)
+			o.fail("WithID %q: %w; cap.NewID makes one, and cap.IDFor derives one from text that is not empty", id, err)
 			return
 		}
 		o.id = parsed

@@ -17,7 +17,8 @@ import (
 
 const sharedTablesWarning = "another service with different subscriptions shares these tables but has its own in-process queue (memqueue): " +
 	"messages do not cross between them, and one can take over the other's messages and hold them as unroutable; " +
-	"give each service its own tables or Options.Version, or use a shared transport such as sqlqueue"
+	"in a process that only publishes jobs for workers, set no Transport and do not start the bus (docs/background-jobs.md); " +
+	"otherwise give each service its own tables or Options.Version, or use a shared transport such as sqlqueue"
 
 // localQueue describes a bus on an in-process transport to other instances. Its
 // text is the transport name of the inbox lease, whose destination is left empty

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -195,6 +196,11 @@ type (
 var (
 	currentLogin func(context.Context) (user, password string, err error)
 	accessToken  func() string
+)
+
+var (
+	userID  string
+	request *http.Request
 )
 
 var (
