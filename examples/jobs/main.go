@@ -7,7 +7,7 @@
 //	curl localhost:8080/exports/ID
 //	curl -X DELETE localhost:8080/exports/ID
 //
-// To run the API beside worker processes, start one process with -role api, and any number with -role worker.
+// To run the API beside worker processes, start one process with -role api, and then any number with -role worker.
 // They share a SQLite file, so that the example needs no server.
 package main
 

@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -59,14 +60,18 @@ func TestConcurrentRequestsWithOneKeyMakeOneJob(t *testing.T) {
 		harness.Concurrently(keys*repeats, repeats, func(i int) {
 			key := fmt.Sprint(i / repeats)
 			first := false
-			err := api.JoinTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
+			request := func(ctx context.Context, tx cap.Tx) error {
 				err := api.Publish(ctx, tx, "export.requested", key, cap.WithID(cap.IDFor("export.requested", "ann", key)))
 				first = err == nil
 				if errors.Is(err, cap.ErrDuplicate) {
 					return nil
 				}
 				return err
-			})
+			}
+			err := api.JoinTx(t.Context(), request)
+			for kind == harness.MongoDB && errors.Is(err, storage.ErrConflict) { // it does not wait for the other transaction
+				err = api.JoinTx(t.Context(), request)
+			}
 			if err != nil {
 				t.Error(err)
 			} else if first {

@@ -13,6 +13,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
+	"github.com/capbus/gocap/transport/sqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
 )
 
 // held returns a handler that records a job's start, and then waits until release is closed.
@@ -34,6 +36,9 @@ func TestWorkersShareTheJobsOfAnAPIProcess(t *testing.T) {
 		dsn := harness.NewDSN(t, kind)
 		store := harness.OpenAnyStore(t, kind, dsn, 4)
 		api := newAPI(t, store)
+		if h := harness.Health(t.Context(), t, api); !h.OK || !h.Ready || !h.Alive {
+			t.Errorf("the API is not healthy: %q", h.Reasons)
+		}
 		want := harness.PublishRange(t, api, "job", 0, 1000) // before any worker runs
 
 		// The first worker takes all jobs from the outbox, so the second gets its share from the inbox.
@@ -54,6 +59,19 @@ func TestWorkersShareTheJobsOfAnAPIProcess(t *testing.T) {
 		harness.WaitStoreIdle(t, store)
 		all.Exactly(t, want)
 	})
+}
+
+func TestWorkersWithDifferentHandlersShareTheSQLQueue(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewDSN(t, "postgres")
+	store, j := harness.OpenStore(t, "postgres", dsn, 4), new(harness.Journal)
+	for _, topic := range []string{"mail", "video"} {
+		queue := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: dsn, MaxConns: 3})
+		t.Cleanup(func() { harness.Must(t, queue.Close()) })
+		harness.StartBus(t, harness.OpenStore(t, "postgres", dsn, 8), queue, harness.WithSubscriptions(subscribe.To(topic, j.Handle, subscribe.Group(topic))))
+	}
+	api := newAPI(t, store)
+	j.WaitExactly(t, store.DB(), append(harness.PublishRange(t, api, "mail", 0, 20), harness.PublishRange(t, api, "video", 20, 40)...))
 }
 
 func TestKeysDelaysAndTimersWorkFromAnAPIProcess(t *testing.T) {
