@@ -108,6 +108,7 @@ func pausingAt(at int, reached chan<- struct{}, resume <-chan struct{}) renderFu
 //nolint:paralleltest // the buses of the example share the default registry
 func TestARepeatedRequestMakesOneExport(t *testing.T) {
 	eachSetUp(t, func(t *testing.T, start func(renderFunc) service) {
+		t.Helper()
 		s := start(renderAtOnce)
 		id := s.call("POST", "/users/ann/exports?pages=2", "key").ID
 		done := Export{ID: id, State: Done, Pages: 2, Rendered: 2, Result: "12"}
@@ -138,6 +139,7 @@ func TestARepeatedRequestMakesOneExport(t *testing.T) {
 //nolint:paralleltest // the buses of the example share the default registry
 func TestAnUrgentExportOvertakesAndOthersAreCancelled(t *testing.T) {
 	eachSetUp(t, func(t *testing.T, start func(renderFunc) service) {
+		t.Helper()
 		reached, resume := make(chan struct{}, 2), make(chan struct{})
 		s := start(pausingAt(2, reached, resume))
 		running := s.call("POST", "/users/ann/exports?pages=5", "running").ID

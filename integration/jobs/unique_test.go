@@ -19,6 +19,7 @@ import (
 func TestDuplicateLeavesTheTransactionUsable(t *testing.T) {
 	t.Parallel()
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
 		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
 		api := newAPI(t, store)
 		once := cap.WithID(cap.IDFor("receipt.due", "order-17"))
@@ -53,6 +54,7 @@ func TestDuplicateLeavesTheTransactionUsable(t *testing.T) {
 func TestConcurrentRequestsWithOneKeyMakeOneJob(t *testing.T) {
 	t.Parallel()
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
 		const keys, repeats = 10, 6
 		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 12)
 		api := newAPI(t, store)
@@ -109,6 +111,7 @@ func TestIDIsCommonToAllTenantsAndExcludesATimer(t *testing.T) {
 func TestInboxDropsAJobThatTheOutboxHasForgotten(t *testing.T) {
 	t.Parallel()
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
 		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
 		j := new(harness.Journal)
 		bus := startWorker(t, store, harness.Subscribe("job", func(_ context.Context, job string) error {
@@ -134,6 +137,7 @@ func TestInboxDropsAJobThatTheOutboxHasForgotten(t *testing.T) {
 func TestLatestOnlyHoldsWhileJobsWait(t *testing.T) {
 	t.Parallel()
 	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
 		store := harness.NewStore(t, kind)
 		api, j := newAPI(t, store), new(harness.Journal)
 		release := make(chan struct{})

@@ -33,6 +33,7 @@ func held(started *harness.Journal, release <-chan struct{}) func(context.Contex
 func TestWorkersShareTheJobsOfAnAPIProcess(t *testing.T) {
 	t.Parallel()
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
 		dsn := harness.NewDSN(t, kind)
 		store := harness.OpenAnyStore(t, kind, dsn, 4)
 		api := newAPI(t, store)
@@ -77,6 +78,7 @@ func TestWorkersWithDifferentHandlersShareTheSQLQueue(t *testing.T) {
 func TestKeysDelaysAndTimersWorkFromAnAPIProcess(t *testing.T) {
 	t.Parallel()
 	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
 		dsn := harness.NewDSN(t, kind)
 		store := harness.OpenStore(t, kind, dsn, 4)
 		timers := func(o *cap.Options) { o.Timers = true }
