@@ -8,13 +8,19 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	gormmysql "gorm.io/driver/mysql"
+	gormpostgres "gorm.io/driver/postgres"
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -92,15 +98,37 @@ func (c *tripCounter) note(trips int) {
 	}
 }
 
+// openCounted opens the kinds that begin with "own" as an application does, with the drivers' defaults.
+func openCounted(t *testing.T, kind, dsn string) *gormstore.Store {
+	t.Helper()
+	var dialector gorm.Dialector
+	switch kind {
+	case "own postgres":
+		dialector = gormpostgres.Open(dsn)
+	case "own mariadb":
+		dialector = gormmysql.Open(dsn)
+	default:
+		return harness.OpenStore(t, kind, dsn, conns)
+	}
+	db, err := gorm.Open(dialector)
+	harness.Must(t, err)
+	pool, err := db.DB()
+	harness.Must(t, err)
+	pool.SetMaxIdleConns(conns)
+	store := gormstore.New(db, gormstore.Config{})
+	t.Cleanup(func() { harness.Must(t, errors.Join(store.Close(), pool.Close())) })
+	return store
+}
+
 // The handler makes an update and an insert, each in gorm's default transaction.
 func TestRoundTripsOfAHandler(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8} {
+	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8, "own postgres": 7, "own mariadb": 11} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var counter tripCounter
 			var dsn string
-			if kind == "postgres" {
+			if strings.HasSuffix(kind, "postgres") {
 				u, err := url.Parse(harness.NewPostgres(t))
 				harness.Must(t, err)
 				u.Host = counter.listen(t, u.Host)
@@ -110,7 +138,7 @@ func TestRoundTripsOfAHandler(t *testing.T) {
 				cfg.Addr = counter.listen(t, cfg.Addr)
 				dsn = cfg.FormatDSN()
 			}
-			s := newService(t, harness.OpenStore(t, kind, dsn, conns))
+			s := newService(t, openCounted(t, kind, dsn))
 			s.start(func(ctx context.Context, n int64) error {
 				update := s.db.WithContext(ctx).Model(&effect{}).Where("n = ?", n-1).Update("tenant", fmt.Sprint("marked update", n))
 				return errors.Join(update.Error, s.record(ctx, n))

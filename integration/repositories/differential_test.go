@@ -244,37 +244,53 @@ func (s *site) result() (data, failures []string) {
 // GOCAP_REPOSITORY_SEEDS changes their number.
 func TestSameDataAsOnThePlainPool(t *testing.T) {
 	t.Parallel()
+	eachPool(t, func(s *site, following, plain pool) {
+		s.compareWithPlainPool(following, plain, sequence())
+	}, append(harness.Kinds(), "pgx", "own pq", "own mariadb")...)
+
+	// MariaDB refuses savepoints once a transaction has used an Aria table, so the programs end with that.
+	for _, kind := range []string{"mariadb", "own mariadb"} {
+		t.Run(kind+" with Aria", func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, kind)
+			harness.Must(t, s.gorm.Exec("CREATE TABLE rates ENGINE=Aria TRANSACTIONAL=1 AS SELECT 1 AS n").Error)
+			following, plain := s.sqlPools()
+			s.compareWithPlainPool(following, plain, statement("INSERT INTO items SELECT -n FROM rates"))
+		})
+	}
+}
+
+// compareWithPlainPool ends each program with the step last.
+func (s *site) compareWithPlainPool(following, plain pool, last step) {
 	seeds := int64(25)
 	if testenv.IsFull() {
 		seeds = testenv.Sized(200, seeds)
 	}
-	seeds = harness.EnvInt(t, "GOCAP_REPOSITORY_SEEDS", seeds)
-	eachPool(t, func(s *site, following, plain pool) {
-		s.createAccounts()
-		s.start()
-		failed := int64(0)
-		for seed := range seeds {
-			g := &generator{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), site: s} //nolint:gosec // a seeded test
-			program := g.program()
-			if err := program(cap.ContextWithTx(s.Context(), cap.NoTx), env{pool: plain}); err != nil {
-				s.Fatalf("seed %d on the plain pool: %v", seed, err)
-			}
-			want, _ := s.result()
-			s.handle("run", failingOnce(func(ctx context.Context) error { return program(ctx, env{pool: following}) }))
-			got, failures := s.result()
-			failure := strings.Join(failures, "\n")
-			if g.mayFail && (strings.Contains(failure, "would also undo") || strings.Contains(failure, "could lose an update")) {
-				failed++
-				want = []string{"0", "0"}
-				failure = ""
-			}
-			if failure != "" || !slices.Equal(got, want) {
-				s.Errorf("seed %d: balances and items %v, want %v; failure: %s", seed, got, want, failure)
-			}
+	seeds = harness.EnvInt(s.T, "GOCAP_REPOSITORY_SEEDS", seeds)
+	s.createAccounts()
+	s.start()
+	failed := int64(0)
+	for seed := range seeds {
+		g := &generator{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), site: s} //nolint:gosec // a seeded test
+		program := sequence(g.program(), last)
+		if err := program(cap.ContextWithTx(s.Context(), cap.NoTx), env{pool: plain}); err != nil {
+			s.Fatalf("seed %d on the plain pool: %v", seed, err)
 		}
-		s.Logf("%d of %d programs have failed with a documented error", failed, seeds)
-		if failed > seeds/5 {
-			s.Error("that is not rare")
+		want, _ := s.result()
+		s.handle("run", failingOnce(func(ctx context.Context) error { return program(ctx, env{pool: following}) }))
+		got, failures := s.result()
+		failure := strings.Join(failures, "\n")
+		if g.mayFail && (strings.Contains(failure, "would also undo") || strings.Contains(failure, "could lose an update")) {
+			failed++
+			want = []string{"0", "0"}
+			failure = ""
 		}
-	})
+		if failure != "" || !slices.Equal(got, want) {
+			s.Errorf("seed %d: balances and items %v, want %v; failure: %s", seed, got, want, failure)
+		}
+	}
+	s.Logf("%d of %d programs have failed with a documented error", failed, seeds)
+	if failed > seeds/5 {
+		s.Error("that is not rare")
+	}
 }

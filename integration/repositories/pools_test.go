@@ -39,9 +39,8 @@ func eachPool(t *testing.T, test func(s *site, following, plain pool), kinds ...
 		kinds = append(harness.Kinds(), "pgx")
 	}
 	eachSite(t, func(s *site) {
-		plain, err := s.store.DB().DB()
-		harness.Must(s.T, err)
-		test(s, sqlPool{sqlStatements{s.sql}, s.sql}, sqlPool{sqlStatements{s.store.DB().ConnPool}, plain}) // on SQLite, ConnPool has the readers
+		following, plain := s.sqlPools()
+		test(s, following, plain)
 	}, kinds...)
 	t.Run("ContextPool", func(t *testing.T) {
 		t.Parallel()
@@ -49,6 +48,19 @@ func eachPool(t *testing.T, test func(s *site, following, plain pool), kinds ...
 		following := pgxstore.ContextPool(s.store)
 		test(s, pgxPool{pgxStatements{following}, following.Begin}, pgxPool{pgxStatements{s.pgx}, s.pgx.Begin})
 	})
+}
+
+func (s *site) sqlPools() (following, plain sqlPool) {
+	db, err := s.store.DB().DB()
+	harness.Must(s.T, err)
+	following = sqlPool{sqlStatements: sqlStatements{s.sql}, db: s.sql}
+	plain = sqlPool{sqlStatements: sqlStatements{s.store.DB().ConnPool}, db: db} // on SQLite, ConnPool has the readers
+	if s.is("mysql") {
+		// Handlers have this level too. At MySQL's default, an insert that is rolled back to a savepoint leaves a
+		// gap lock, and a transaction that then waits for another insert on the pool waits for itself.
+		plain.level = sql.LevelReadCommitted
+	}
+	return following, plain
 }
 
 type sqlStatements struct {
@@ -71,11 +83,12 @@ func (s sqlStatements) number(ctx context.Context, query string, args ...any) (n
 type sqlPool struct {
 	sqlStatements
 
-	db *sql.DB
+	db    *sql.DB
+	level sql.IsolationLevel
 }
 
 func (p sqlPool) begin(ctx context.Context) (transaction, error) {
-	tx, err := p.db.BeginTx(ctx, nil)
+	tx, err := p.db.BeginTx(ctx, &sql.TxOptions{Isolation: p.level})
 	return sqlTx{sqlStatements{tx}, tx}, err
 }
 

@@ -176,7 +176,7 @@ var literals = regexp.MustCompile(`'[^']*'`)
 func (s *site) observe(seed int) []string {
 	program, wantError := s.faultyProgram(seed)
 	var calls transcript
-	following := sqlPool{sqlStatements{s.sql}, s.sql}
+	following := sqlPool{sqlStatements: sqlStatements{s.sql}, db: s.sql}
 	var attempts sync.WaitGroup
 	var mu sync.Mutex
 	s.handle("run", func(ctx context.Context) error {

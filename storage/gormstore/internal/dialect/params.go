@@ -25,6 +25,8 @@ type Completion struct {
 	Owner int64
 	InTx  bool // in the transaction of a handler, and never outside of it
 	Done  IDSet
+	// Literals allows values in a statement's text, because nothing keeps a prepared statement for each text.
+	Literals bool
 }
 
 // Retention is what Succeed keeps of a row.

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
@@ -349,10 +350,18 @@ func (d *mysql) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Completi
 	if keep.Compact {
 		compact += ", size = 2 * OCTET_LENGTH(" + erasedLiteral + ")"
 	}
-	return d.change(ctx, tx, s, ids,
-		dialect.Query{Text: "SELECT id FROM " + table + where + " FOR UPDATE", Args: args},
-		dialect.Query{Text: "UPDATE " + table + " SET status = 2, takeovers = 0, due_at = NULL, owner = NULL, updated_at = " + mysqlNow +
-			", expires_at = " + mysqlNow + " + ?" + compact + where, Args: append([]any{keep.Micros}, args...)})
+	update := func(retention, where string) string {
+		return "UPDATE " + table + " SET status = 2, takeovers = 0, due_at = NULL, owner = NULL, updated_at = " + mysqlNow +
+			", expires_at = " + mysqlNow + " + " + retention + compact + where
+	}
+	var change dialect.Query
+	if s.Literals && len(ids) == 1 { // by default, the driver takes a further round trip for a statement with arguments
+		row := fmt.Sprintf(" WHERE id IN (x'%x') AND owner = %d AND expires_at IS NULL", ids[0][:], s.Owner)
+		change = dialect.SQL(update(strconv.FormatInt(keep.Micros, 10), row))
+	} else {
+		change = dialect.Query{Text: update("?", where), Args: append([]any{keep.Micros}, args...)}
+	}
+	return d.change(ctx, tx, s, ids, dialect.Query{Text: "SELECT id FROM " + table + where + " FOR UPDATE", Args: args}, change)
 }
 
 func (d *mysql) Remove(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID) error {
