@@ -14,6 +14,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
+	"github.com/capbus/gocap/internal/util/backoff"
 )
 
 // When a context ends during a statement, the driver only closes its socket. A session that waits for a lock does
@@ -26,6 +27,8 @@ const (
 	maxAbandoned = 1000
 	// maxStatementStart is how many bytes of a statement identify it in the process list.
 	maxStatementStart = 64
+	// A session that is idle although its client has left may not have read the statement yet.
+	idleRereads, idleRereadInterval = 5, 20 * time.Millisecond
 )
 
 // The process list shows a user's own sessions without any privilege.
@@ -169,6 +172,13 @@ func (k *killer) run(ctx context.Context) {
 func kill(ctx context.Context, c driverConn, s abandoned) error {
 	id := strconv.FormatUint(s.id, 10)
 	found, err := readSession(ctx, c, id)
+	for range idleRereads {
+		idle := err == nil && found.peers == s.peers && found.statement == ""
+		if !idle || !backoff.Sleep(ctx, idleRereadInterval) {
+			break
+		}
+		found, err = readSession(ctx, c, id)
+	}
 	if err != nil || found.peers != s.peers || !strings.HasPrefix(found.statement, s.statement) {
 		return err
 	}
