@@ -92,10 +92,11 @@ func text(raw json.RawMessage) (s string) {
 	return s
 }
 
-func fromAttributes(attributes map[string]string) (e Event, ok bool) {
+func fromAttributes(attributes map[string]string) (Event, bool) {
 	if attributes[specVersion] == "" {
 		return Event{}, false
 	}
+	var e Event // it escapes to the heap, so it is declared only for an event
 	fields := e.fields()
 	for name, value := range attributes {
 		switch {

@@ -10,6 +10,9 @@ import (
 // Postgres returns the SQLSTATE, or "" if err is no reply of the server.
 // See https://www.postgresql.org/docs/current/errcodes-appendix.html.
 func Postgres(err error) string {
+	if err == nil { // the usual case, which needs no allocation
+		return ""
+	}
 	var reply interface{ SQLState() string }
 	if !errors.As(err, &reply) {
 		return ""

@@ -48,11 +48,14 @@ func pgIDs(ids []storage.ID) string {
 }
 
 func pgNumbers(list []int64) string {
-	parts := make([]string, len(list))
+	b := append(make([]byte, 0, 2+8*len(list)), '{')
 	for i, n := range list {
-		parts[i] = strconv.FormatInt(n, 10)
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = strconv.AppendInt(b, n, 10)
 	}
-	return `{` + strings.Join(parts, ",") + `}`
+	return string(append(b, '}'))
 }
 
 // pgArray is a list as the text of an array, which every driver can send.
