@@ -18,7 +18,7 @@ func RunFigures(ctx context.Context, args []string) error {
 	return Run(ctx, append([]string{"-stages=figures", "-out=results.json", "-runs=5", "-budget=24h"}, args...))
 }
 
-// readmeFigures shortens other stages, so that all of them fit into about a quarter of an hour on two cores.
+// readmeFigures shortens other stages, so that all of them fit into about 20 minutes on two cores.
 func readmeFigures(o options) []scenario {
 	crowd := []load{{clients: 200, duration: 20 * time.Second}}
 	latency := latencyDirect(o)[0].only("raw with an inbox", "gocap", "river tuned", "river")
@@ -29,6 +29,7 @@ func readmeFigures(o options) []scenario {
 		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap"),
 		readmeService(o)[0].sized(2500),
 		oneRow(o)[0],
+		jobs(o)[0],
 		transaction(o)[0].sized(3000).only("by hand, pipelined", "gocap on pgx", "gocap"),
 		batches(o)[0].sized(12_000).only(raw, "gocap", "gocap, shared transaction"),
 		relayRabbit(o)[0].sized(12_000),

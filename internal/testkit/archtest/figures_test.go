@@ -48,6 +48,7 @@ func benchWorkloads() map[string]benchWorkload {
 		"mysql":            {service, "mysql", []string{"by hand"}},
 		"mysql-own-pool":   {service, "mysql own pool", []string{"by hand"}},
 		"one-row":          {"one row, 2 ms round trip", "postgres", []string{"by hand", "river"}},
+		"jobs":             {jobsStage, "postgres", []string{"river on pgx", "asynq"}},
 		"transaction":      {"transactional handler", "postgres", []string{"by hand, pipelined"}},
 		"batch":            {"batch handler", "postgres", []string{"raw"}},
 		"relay":            {"relay", "postgres", []string{"raw"}},
@@ -68,7 +69,10 @@ func benchWorkloads() map[string]benchWorkload {
 	}
 }
 
-const peakStage = "peak of 200 clients"
+const (
+	peakStage = "peak of 200 clients"
+	jobsStage = "background jobs"
+)
 
 // singleRunCells returns the cells for a stage that has one run, and so no range. It returns "" for other stages.
 func singleRunCells(r, base benchResult) string {
@@ -88,9 +92,11 @@ func singleRunCells(r, base benchResult) string {
 }
 
 // benchFigures formats table rows from results that one invocation of the benchmark has measured.
+// Those of jobsStage may come from an invocation of their own.
 type benchFigures struct {
 	results []benchResult
-	started string // of the invocation that measured the results found so far
+
+	started, jobsStarted string // of the invocations that measured the results found so far
 }
 
 func (f *benchFigures) find(w benchWorkload, variant string) (benchResult, error) {
@@ -101,15 +107,19 @@ func (f *benchFigures) find(w benchWorkload, variant string) (benchResult, error
 		return benchResult{}, fmt.Errorf("%q has %d results, want one", variant, len(found))
 	}
 	r := found[0]
+	started := &f.started
+	if r.Stage == jobsStage {
+		started = &f.jobsStarted
+	}
 	switch {
 	case r.Runs < 5 && singleRunCells(r, r) == "":
 		return r, fmt.Errorf("%q has %d runs, want at least five", variant, r.Runs)
 	case r.Commit == "" || r.Started == "":
 		return r, fmt.Errorf("%q has no commit or no start time", variant)
-	case f.started != "" && r.Started != f.started:
-		return r, fmt.Errorf("%q is from the measurement of %s, but other figures are from %s", variant, r.Started, f.started)
+	case *started != "" && r.Started != *started:
+		return r, fmt.Errorf("%q is from the measurement of %s, but other figures are from %s", variant, r.Started, *started)
 	}
-	f.started = r.Started
+	*started = r.Started
 	return r, nil
 }
 
@@ -230,6 +240,20 @@ func TestFiguresNeedFiveRunsOfOneMeasurement(t *testing.T) {
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestFiguresOfJobsNeedOneMeasurementOfTheirOwn(t *testing.T) {
+	t.Parallel()
+	for riverStarted, valid := range map[string]bool{"Tuesday": true, "Monday": false} {
+		ours := benchResult{Stage: jobsStage, Storage: "postgres", Variant: "gocap", Payload: 256, Commit: "abc", Started: "Tuesday", Runs: 5, Rate: 1}
+		river := ours
+		river.Variant = "river on pgx"
+		river.Started = riverStarted
+		figures := benchFigures{results: []benchResult{ours, river}, started: "Monday"}
+		if _, err := figures.row("| Jobs <!-- figure jobs: gocap --> | 1 | 2–3 | 4 |"); (err == nil) != valid {
+			t.Errorf("with gocap from Tuesday and River from %s, got the error %v", riverStarted, err)
 		}
 	}
 }
