@@ -99,7 +99,7 @@ func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Tim
 	if c.running != nil || recent && !outdated {
 		return c.running, c.begun
 	}
-	if time.Since(c.restUntil) > staleAfter {
+	if c.isStale() {
 		c.latest = nil
 	}
 	if err := d.jobs.start(ctx, func(ctx context.Context) { c.finish(d.count(ctx, s)) }); err == nil {
@@ -109,6 +109,9 @@ func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Tim
 	}
 	return c.running, c.begun
 }
+
+// isStale needs the mutex.
+func (c *sharedCensus) isStale() bool { return time.Since(c.restUntil) > staleAfter }
 
 func (d *Dashboard) count(ctx context.Context, s *service) (census *operator.Census, parked map[string]int) {
 	ctx, cancel := context.WithTimeout(ctx, censusTimeout)

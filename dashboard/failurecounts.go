@@ -14,20 +14,24 @@ func (c failureCounts) plus(other failureCounts) failureCounts {
 	return failureCounts{Failed: c.Failed.Plus(other.Failed), Retrying: c.Retrying.Plus(other.Retrying)}
 }
 
-// countFailures takes the failures of the selected services from their shared counts. Only Box, Group and Subscriber
-// of the filters apply. It accepts a count of the last refreshInterval, so that browsing adds no more than an open overview.
-func (d *Dashboard) countFailures(ctx context.Context, r *request, filters ...operator.Filter) (sum failureCounts) {
-	selected := r.selected()
-	available := slices.DeleteFunc(slices.Clone(selected), r.isUnavailable)
-	parts, _ := each(ctx, available, func(ctx context.Context, s *service) (failureCounts, error) {
+// renewCounts is for the pages that show messages. It accepts a count of the last refreshInterval, so that
+// they add nothing to the work of an open overview. All other pages only read the last count.
+func (d *Dashboard) renewCounts(ctx context.Context, r *request) {
+	available := slices.DeleteFunc(slices.Clone(r.selected()), r.isUnavailable)
+	each(ctx, available, func(ctx context.Context, s *service) (struct{}, error) {
 		d.awaitCensus(ctx, s, refreshInterval, censusWait)
-		return s.census.failures(filters), nil
+		return struct{}{}, nil
 	})
-	for _, part := range parts {
-		sum = sum.plus(part)
-	}
-	if len(available) < len(selected) {
-		return sum.plus(unknownFailures())
+}
+
+// failureCounts reads the shared counts of the selected services. Only Box, Group and Subscriber of the filters apply.
+func (r *request) failureCounts(filters ...operator.Filter) (sum failureCounts) {
+	for _, s := range r.selected() {
+		if r.isUnavailable(s) {
+			sum = sum.plus(unknownFailures())
+		} else {
+			sum = sum.plus(s.census.failures(filters))
+		}
 	}
 	return sum
 }
@@ -40,7 +44,7 @@ func unknownFailures() failureCounts {
 func (c *sharedCensus) failures(filters []operator.Filter) (sum failureCounts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.latest == nil {
+	if c.latest == nil || c.isStale() {
 		return unknownFailures()
 	}
 	for _, f := range filters {

@@ -22,7 +22,7 @@ type failuresPage struct {
 	// After holds the cursor at which each box starts on this page. It is empty on the first.
 	After map[string]string
 
-	// Counts is zero if the filter has a condition that the shared counts do not know.
+	// Counts are unknown if the filter has a condition that the shared counts do not know.
 	Counts failureCounts
 
 	Groups   []*operator.FailureGroup
@@ -78,8 +78,10 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
+	d.renewCounts(ctx, r)
+	p.Counts = unknownFailures()
 	if p.Filter.without("service", "state", "box", "group", "subscriber").Link("") == "" {
-		p.Counts = d.countFailures(ctx, r, filters...)
+		p.Counts = r.failureCounts(filters...)
 	}
 	var all operator.Failures
 	for _, s := range p.Services {

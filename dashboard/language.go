@@ -57,7 +57,7 @@ func (l *language) funcs() template.FuncMap {
 		"t":    l.translate, "duration": l.duration, "precise": l.precise, "interval": l.interval, "relative": l.relative,
 		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
-		"number": number, "backlog": backlog,
+		"number": number, "backlog": backlog, "plus": func(a, b int) int { return a + b },
 		"link": link, "messageLink": messageLink, "nameLink": nameLink, "linkOf": linkOf,
 		"words": strings.Fields, "status": status, "shownStatus": shownStatus, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
 	}

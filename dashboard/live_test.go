@@ -55,6 +55,7 @@ func TestMessagesThatFailAgainAfterARetryAreShownEverywhere(t *testing.T) {
 		s.wantText(s.get(s.find(s.get("audit"), "change?")), "label shipping 0 2 0")
 
 		s.wantText(s.get("failures"), "No permanent failures here Messages that are being retried after an error: 2.")
+		s.wantText(s.get("failures?topic=order.placed"), "No permanent failures here See whether messages are being retried.")
 		s.wantText(s.get("failures?group=mail"), "Failures Retrying 2 Map", "mail Failed Retrying 0 Other causes No failures here")
 		s.wantText(s.get(""), "Messages are being retried Messages that are being retried after an error: 2.")
 		if h := s.bus.Health(s.Context()); !h.OK {
@@ -74,6 +75,11 @@ func TestBrowsingAddsOneCountInFiveSeconds(t *testing.T) {
 			}
 			return nil
 		}})})
+		for _, page := range []string{"instances", "audit", "sagas", "schedules", "tenants", "search?q=x"} {
+			if s.get(page); counts.Load() > 0 {
+				t.Fatalf("the page %s has started a count", page)
+			}
+		}
 		for range 10 {
 			for _, page := range []string{"failures", "messages", "instances", "audit", "sagas"} {
 				s.wantText(s.get(page), "Failures Failed 1 Map")
@@ -83,6 +89,8 @@ func TestBrowsingAddsOneCountInFiveSeconds(t *testing.T) {
 		if got := counts.Load(); got != 2 {
 			t.Errorf("50 pages in ten seconds have counted %d times, want 2", got)
 		}
+		time.Sleep(2 * time.Minute)
+		s.wantText(s.get("audit"), "Failures Map")
 	})
 }
 
@@ -127,10 +135,51 @@ func TestARunningMessageIsShownAsRunning(t *testing.T) {
 		waiting := s.get(s.find(s.get("messages?group=ledger&message_id="+second), "message?"))
 		s.wantText(waiting, "has not finished: order.placed running")
 		s.wantText(s.get(s.find(waiting, "message?")), "order.placed running Give up")
-
-		s.addReport("crashed", operator.Instance{Version: "v1"})
-		s.wantAbsent("messages?group=ledger", "running")
 		time.Sleep(time.Minute)
+	})
+}
+
+func TestEveryMessageOfManyAttemptsAndOfABatchIsShownAsRunning(t *testing.T) {
+	t.Parallel()
+	slow := func(context.Context, order) error {
+		time.Sleep(20 * time.Second)
+		return nil
+	}
+	batch := func(ctx context.Context, orders []order) error { return slow(ctx, orders[0]) }
+	inSiteWith(t, []subscribe.Subscription{
+		subscribe.To("order.placed", slow, subscribe.Group("many"), subscribe.Concurrency(30)),
+		subscribe.ToBatch("order.placed", batch, subscribe.Group("batch"), subscribe.Batch(30, 5*time.Second)),
+	}, func(s *site) {
+		for range 30 {
+			s.publish(order{})
+		}
+		time.Sleep(10 * time.Second)
+		for _, group := range []string{"many", "batch"} {
+			list := s.get("messages?group=" + group)
+			if marked := strings.Count(list, "badge running"); marked != 30 {
+				t.Errorf("%d messages of group %s are shown as running, want 30", marked, group)
+			}
+			s.get(s.find(list, "message?"), "An attempt has been running")
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestTheReportsOfCrashedAndOlderInstancesGiveNoFigures(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		sub := operator.Subscription{Group: "g", Name: "s", Concurrency: 64}
+		in := operator.Instance{
+			BySubscription: true, Subscriptions: []operator.Subscription{sub}, RunningCount: 30, ReportedAt: time.Now(),
+			States: []operator.SubscriptionState{{SubscriptionID: sub.ID(), Workers: 64, Busy: 30}},
+		}
+		s.addReport("older", in)
+		s.wantAbsent("subscriptions", "of 64 workers busy")
+		in.ReportsUsage = true
+		s.addReport("crashed", in)
+		s.get("subscriptions", "30 of 64 workers busy")
+		time.Sleep(20 * time.Second)
+		s.wantAbsent("subscriptions", "of 64 workers busy")
 	})
 }
 
@@ -150,6 +199,7 @@ func TestARowAndTheFormSayWhyASubscriptionIsSlow(t *testing.T) {
 	broken := func(context.Context, order) error { return errors.New("timeout") }
 	inSiteWith(t, []subscribe.Subscription{
 		subscribe.To("order.placed", slow, subscribe.Group("busy"), subscribe.Concurrency(30)),
+		subscribe.To("order.paid", slow, subscribe.Group("busy"), subscribe.Concurrency(8)),
 		subscribe.To("order.placed", slow, subscribe.Group("limited"), subscribe.RateLimit(100, 90*time.Second), subscribe.GlobalConcurrency(3)),
 		subscribe.To("order.placed", broken, subscribe.Group("broken"), subscribe.CircuitBreaker(subscribe.BreakerConfig{Window: 2})),
 	}, func(s *site) {
@@ -158,7 +208,7 @@ func TestARowAndTheFormSayWhyASubscriptionIsSlow(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		limits := "RateLimit: 100 per 90 s in all instances GlobalConcurrency: 3 at once in all instances"
-		s.wantText(s.get("subscriptions"), "25 of 30 workers busy", "3 of 3 workers busy "+limits, "breaker open on 1 of 1 instances")
+		s.wantText(s.get("subscriptions"), "25 of 30 workers busy", "0 of 8 workers busy · 3 taken by other subscriptions", "3 of 3 workers busy "+limits, "breaker open on 1 of 1 instances")
 		const form = "confirm?action=set-workers&subscriber=order.placed&group="
 		s.wantText(s.get(form+"limited"), "Change the workers This subscription has a limit, which more workers do not raise. "+limits)
 		s.wantText(s.get(form+"broken"), "Change the workers Its circuit breaker is open.")

@@ -84,6 +84,7 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	p.Related = tableOf(slices.DeleteFunc(related.Messages, func(other *operator.Message) bool { return p.Flow.find(other.MessageID) != nil }))
 	p.PartialRelated = related.Partial
 	r.markRunning(ctx, p.Related.Rows)
+	d.renewCounts(ctx, r)
 	return render(d, r, "message", p)
 }
 

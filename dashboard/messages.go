@@ -45,6 +45,7 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	r.markRunning(ctx, p.Table.Rows)
 	d.addPreviews(ctx, r, p.Table.Rows, "")
 	p.Known, _ = op.KnownNames(ctx) // the filters work without suggestions
+	d.renewCounts(ctx, r)
 	return render(d, r, "messages", p)
 }
 

@@ -32,7 +32,7 @@ type view[T any] struct {
 	Services    []string // empty unless the dashboard has several
 	Unavailable []operator.ServiceError
 	HasParked   bool
-	Failures    failureCounts // zero on an error page
+	Failures    failureCounts
 
 	request  *request
 	traceURL string
@@ -79,9 +79,7 @@ func renderStatus[T any](d *Dashboard, r *request, status int, name string, data
 			v.Services = append(v.Services, s.Name)
 		}
 	}
-	if status == http.StatusOK {
-		v.Failures = d.countFailures(r.Context(), r, operator.Filter{Box: operator.Received}, operator.Filter{Box: operator.Published})
-	}
+	v.Failures = r.failureCounts(operator.Filter{Box: operator.Received}, operator.Filter{Box: operator.Published})
 	var page bytes.Buffer
 	err := r.lang.pages[name].Execute(&page, v)
 	if err != nil {

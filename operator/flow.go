@@ -185,10 +185,8 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 				messages = append(messages, l.Messages...)
 			}
 		}
-		if err != nil {
-			return nil, err
-		}
-		return rows, o.markRunning(ctx, t.groupsOf(o).instances, messages)
+		o.markRunning(t.groupsOf(o).instances, messages)
+		return rows, err
 	}) {
 		r.of.add(r.Message)
 	}

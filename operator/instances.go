@@ -71,6 +71,17 @@ type Instance struct {
 	BrokerError string    `json:"broker_error,omitempty"`
 	// Unroutable lists up to 100 topics whose last send found no subscriber, sorted.
 	Unroutable []string `json:"unroutable,omitempty"`
+	// ReportsUsage means that the instance sets RunningRows, Subscription.Limits, and Busy and Taken in its States.
+	ReportsUsage bool `json:"reports_usage,omitempty"`
+	// RunningRows has the inbox rows of the attempts that had run for a second at ReportedAt, with all rows
+	// of a batch. The longest-running come first, up to MaxRunningRows rows.
+	RunningRows []RunningRows `json:"running_rows,omitempty"`
+}
+
+// RunningRows are the rows of one attempt.
+type RunningRows struct {
+	IDs   []string  `json:"ids"`
+	Since time.Time `json:"since"` // by the instance's clock
 }
 
 // SubscriptionState is the part of a subscription that changes while an instance runs.
@@ -79,8 +90,10 @@ type SubscriptionState struct {
 
 	// Workers is Subscription.Concurrency, or the number of a WorkersChange that the instance has applied.
 	Workers int `json:"workers"`
-	// Busy is how many of them were in an attempt at Instance.ReportedAt.
-	Busy int `json:"busy,omitempty"`
+	// Busy is how many of them were in an attempt at Instance.ReportedAt. Taken is how many
+	// the subscription could not use then, because it shares them with others of its group.
+	Busy  int `json:"busy,omitempty"`
+	Taken int `json:"taken,omitempty"`
 	// AdvisedWorkers is the number that a current backlog warning suggests for SetWorkers, or 0.
 	AdvisedWorkers int `json:"advised_workers,omitempty"`
 	// MaxWorkers is the most workers that the instance starts for a WorkersChange. MaxBatches lowers it, and
@@ -98,9 +111,10 @@ type SubscriptionState struct {
 
 // The limits of an instance's report.
 const (
-	MaxRunning   = 20
-	MaxPublishes = 200
-	MaxNotes     = 20
+	MaxRunning     = 20
+	MaxRunningRows = 256
+	MaxPublishes   = 200
+	MaxNotes       = 20
 )
 
 // Running is an attempt to send or handle a message that has not ended.
@@ -141,7 +155,7 @@ type Subscription struct {
 	// Relays means that the subscription passes its messages on: to every instance for subscribe.Broadcast
 	// and subscribe.Replies, or to shards.
 	Relays bool `json:"relays,omitempty"`
-	// Limits is zero if the instance runs a release that does not report them.
+	// Limits is zero without Instance.ReportsUsage.
 	Limits Limits `json:"limits,omitzero"`
 }
 

@@ -155,9 +155,8 @@ func (w *waitingRow) addBlocker(ctx context.Context) error {
 	}
 	if err == nil && !head.Final && head.Position.Seq < w.row.Position.Seq {
 		blocker := w.op.messageOf(w.box, head)
-		_, _, listed := findAttempt(w.instances, blocker)
-		blocker.Running = listed && w.op.mayBeRunning(blocker)
 		w.add(WaitReason{Kind: WaitKey, Blocker: blocker})
+		return w.op.MarkRunning(ctx, blocker)
 	}
 	return err
 }

@@ -17,8 +17,8 @@ func (w *waitingRow) candidates(ctx context.Context) ([]Instance, error) {
 		return nil, err
 	}
 	version := w.row.Version
-	list = ofVersion(list, version)
-	reports := len(list)
+	list = slices.DeleteFunc(list, func(in Instance) bool { return in.Version != version && !slices.Contains(in.AlsoVersions, version) })
+	ofVersion := len(list)
 	list = slices.DeleteFunc(list, func(in Instance) bool { return w.box == Received && !in.Unreported && !in.Has(w.subscription()) })
 	unknown := []Instance{{Unreported: true}}
 	lister, ok := storage.As[storage.InstanceLister](w.op.storage)
@@ -31,7 +31,7 @@ func (w *waitingRow) candidates(ctx context.Context) ([]Instance, error) {
 		return nil, err
 	case len(leases) == 0 && !w.row.OwnerLiving:
 		return nil, nil
-	case len(leases) == 0, len(leases) != reports:
+	case len(leases) == 0, len(leases) != ofVersion:
 		return unknown, nil
 	}
 	return list, nil
@@ -46,8 +46,13 @@ func (w *waitingRow) running() (WaitReason, bool) {
 	if !w.row.OwnerLiving || w.row.DueIn > 0 {
 		return WaitReason{}, false
 	}
-	in, attempt, found := findAttempt(w.instances, w.op.messageOf(w.box, w.row))
-	return WaitReason{Kind: WaitRunning, Report: reportOf(in), Since: attempt.Since}, found
+	m := w.op.messageOf(w.box, w.row)
+	for _, in := range w.instances {
+		if since, found := in.runningSince(m); found {
+			return WaitReason{Kind: WaitRunning, Report: reportOf(in), Since: since}, true
+		}
+	}
+	return WaitReason{}, false
 }
 
 // addUnroutable needs a failed send of the row, because the topic may have got a subscriber since the report.

@@ -151,11 +151,12 @@ type Workers struct {
 	// MaxTransactions and MaxBatches are those of the newest instance that reports its SubscriptionState.
 	MaxTransactions int `json:"max_transactions,omitempty"`
 	MaxBatches      int `json:"max_batches,omitempty"`
-	// Total and Busy are sums over all instances: their workers, and those that were in an attempt at their last reports.
-	// Subscriptions without subscribe.OwnWorkers share the workers of their group.
+	// Total, Busy and Taken are the sums of Workers, Busy and Taken in SubscriptionState. They leave out
+	// the instances without Instance.ReportsUsage, and those that have stopped reporting during an attempt.
 	Total int `json:"total,omitempty"`
 	Busy  int `json:"busy,omitempty"`
-	// Limits are those of the newest instance.
+	Taken int `json:"taken,omitempty"`
+	// Limits are those of the newest instance that reports them.
 	Limits Limits `json:"limits,omitzero"`
 	// OpenBreakers is in how many instances the subscription's circuit breaker is open.
 	OpenBreakers int `json:"open_breakers,omitempty"`
@@ -175,17 +176,12 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 		}
 		w.Instances++
 		w.Declared = declared.Concurrency
-		w.Limits = declared.Limits
 		state, ok := in.State(id)
-		w.Total += cmp.Or(state.Workers, declared.Concurrency)
-		w.Busy += cmp.Or(state.Busy, in.listedAttempts(id)) // an older release reports only the list
 		if !ok {
 			w.Older++
 			continue
 		}
-		if !state.BreakerOpen.IsZero() {
-			w.OpenBreakers++
-		}
+		w.addUsage(in, declared, state)
 		if w.Change != nil && state.Workers == min(w.Change.Workers, cmp.Or(state.MaxWorkers, MaxWorkers)) {
 			w.Applied++
 			if state.Workers < cmp.Or(w.Limit, w.Change.Workers) {
@@ -199,12 +195,17 @@ func (s Stats) Workers(id SubscriptionID) (w Workers) {
 	return w
 }
 
-// listedAttempts counts a subscription's entries in Running.
-func (in Instance) listedAttempts(id SubscriptionID) (n int) {
-	for _, attempt := range in.Running {
-		if attempt.Group == id.Group && attempt.Subscriber == id.Subscriber {
-			n++
-		}
+func (w *Workers) addUsage(in Instance, declared Subscription, state SubscriptionState) {
+	if !state.BreakerOpen.IsZero() {
+		w.OpenBreakers++
 	}
-	return n
+	if !in.ReportsUsage {
+		return
+	}
+	w.Limits = declared.Limits
+	if in.RunningCount == 0 || in.isCurrent() {
+		w.Total += state.Workers
+		w.Busy += state.Busy
+		w.Taken += state.Taken
+	}
 }

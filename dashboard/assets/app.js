@@ -39,7 +39,8 @@ function fieldInUse(field) {
   if (field.type === "checkbox") return field.checked !== field.defaultChecked;
   if (field === document.activeElement) return true;
   if (field.options) return field.selectedIndex !== Math.max([...field.options].findIndex((option) => option.defaultSelected), 0);
-  return field.value !== field.defaultValue;
+  const initial = Object.assign(field.cloneNode(), { value: field.defaultValue }); // The browser shortens a time.
+  return field.value !== initial.value;
 }
 
 // inUse reports whether replacing the content would discard input or a selection.
@@ -57,52 +58,62 @@ function replaceContent(main, next) {
   const states = [...main.querySelectorAll(stateful)].map(({ open, scrollTop, scrollLeft }) => ({ open, scrollTop, scrollLeft }));
   main.replaceChildren(...next.childNodes);
   Object.assign(main.dataset, next.dataset);
-  document.getElementById("failure-counts").replaceWith(next.ownerDocument.getElementById("failure-counts"));
   main.querySelectorAll(stateful).forEach((e, i) => Object.assign(e, states[i]));
   if (position >= 0) alike()[position]?.focus({ preventScroll: true });
 }
 
-// fetchMain returns the content of this page for another query string.
+// showLiveCounts copies the counts from a fetched page. One from an older release has none.
+function showLiveCounts(page) {
+  for (const count of page.querySelectorAll("[data-live]")) {
+    const shown = document.getElementById(count.id);
+    if (shown && shown.innerHTML !== count.innerHTML) shown.replaceWith(count.cloneNode(true));
+  }
+}
+
+// fetchMain returns the content of this page for another query string, and updates the counts.
 async function fetchMain(search, signal, statuses = [200]) {
   const response = await fetch(location.origin + location.pathname + search, { signal });
   if (!statuses.includes(response.status)) throw new Error(response.statusText);
   const main = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main[data-refresh-seconds]");
   if (!main) throw new Error("not a dashboard page");
   localize(main);
+  showLiveCounts(main.ownerDocument);
   return main;
 }
 
 // After a scan, a page waits this many times as long before it repeats that scan.
 const restFactor = 20;
 
-// keepFresh finishes the page's scan, and then replaces the content at intervals. It finishes each
-// further scan out of sight. A scan that the user has stopped ends the refreshing.
+// keepFresh finishes the page's scan, and then replaces the content at intervals. It finishes each further scan
+// out of sight. Only the counts change while it rests from a scan, or after the user has stopped one.
 async function keepFresh(main) {
   const stale = document.getElementById("stale");
   const frozen = document.getElementById("frozen");
-  let scanTime = await finishScan(main);
-  while (Number(main.dataset.refreshSeconds) > 0 && main.dataset.scan !== "stopped") {
-    await new Promise((resolve) => setTimeout(resolve, Math.max(main.dataset.refreshSeconds * 1000, restFactor * scanTime)));
+  let restUntil = await finishScan(main);
+  while (Number(main.dataset.refreshSeconds) > 0) {
+    await new Promise((resolve) => setTimeout(resolve, main.dataset.refreshSeconds * 1000));
     if (document.hidden) continue;
     try {
       const next = await fetchMain(location.search, AbortSignal.timeout(15000), [200, 404]);
-      if (!inUse(main)) scanTime = await finishScan(next);
+      stale.hidden = true;
+      if (main.dataset.scan === "stopped" || performance.now() < restUntil) continue;
+      if (!inUse(main)) restUntil = await finishScan(next);
       if (next.dataset.scan === "failed") throw new Error("the scan failed");
       frozen.hidden = !inUse(main);
       if (frozen.hidden) replaceContent(main, next);
-      stale.hidden = true;
     } catch {
       stale.hidden = false;
     }
   }
 }
 
-// finishScan returns how many milliseconds it took.
+// finishScan returns the time until which the page must not repeat it.
 async function finishScan(main) {
   const start = performance.now();
   if (main.querySelector("#scan")) await scan(main, "a[data-continue]", replaceScanned);
   if (main.querySelector("#causes") && beginsAtNewest) await scan(main, "a[rel=next]", mergeCauses);
-  return performance.now() - start;
+  const end = performance.now();
+  return main.dataset.scan === "failed" ? end : end + restFactor * (end - start);
 }
 
 const beginsAtNewest = !/[?&]after/.test(location.search);
@@ -117,7 +128,8 @@ async function scan(main, selector, merge) {
   main.dataset.scan = "running";
   try {
     for (let link = main.querySelector(selector); link; link = main.querySelector(selector)) {
-      merge(main, await fetchMain(`${link.search}&follow=${beginsAtNewest ? "start" : "older"}`, stop.signal), link);
+      const signal = AbortSignal.any([stop.signal, AbortSignal.timeout(90000)]);
+      merge(main, await fetchMain(`${link.search}&follow=${beginsAtNewest ? "start" : "older"}`, signal), link);
     }
     main.dataset.scan = "done";
   } catch {

@@ -111,6 +111,7 @@ func TestAnIncidentOnLargeTables(t *testing.T) { //nolint:paralleltest // severa
 	b.awaitScan("done")
 	b.wantTexts("#causes .count", "3,400,3,100,2,900,2,600")
 	b.wantTexts("#causes > :last-child :is(h2, .oldest), .unfinished", "no such customer *,oldest 5 h ago")
+	b.see("#failed-count", "12,000")
 	b.inspect("incident-failures")
 
 	// Which handler has become slow, and how long will its backlog take?

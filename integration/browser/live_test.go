@@ -55,7 +55,7 @@ func TestFailuresAndMessagesStayLiveExceptUnderAnInput(t *testing.T) { //nolint:
 	b.see("#causes .count", "1")
 	b.see("#failure-counts .failed", "1")
 
-	b.follow("nav a", "Messages")
+	b.visit("messages?from=2020-01-01T10:00:00") // the field drops the seconds, which is no input
 	b.see("main .badge", "running")
 	b.inspectInBothLanguages("live-messages")
 	for i, use := range []string{
@@ -71,7 +71,8 @@ func TestFailuresAndMessagesStayLiveExceptUnderAnInput(t *testing.T) { //nolint:
 			t.Errorf("the list has %d rows after %s, so it was replaced", rows, use)
 		}
 		b.MustEval(use, false)
-		b.see("#failure-counts .failed", []string{"2", "3", "4"}[i])
+		b.MustElement("#frozen[hidden]")
+		testwait.Eventually(t, "the list has the new rows", func() bool { return len(b.MustElements("[name=id]")) == 2*(i+2) })
 	}
 
 	b.follow("nav a", "Subscriptions")

@@ -64,6 +64,14 @@ func (c *Consumer) Runs() map[*Run]storage.ID {
 	return runs
 }
 
+// BatchOf returns the rows that a running handler has got together, or nil if it takes one at a time.
+func (c *Consumer) BatchOf(run *Run) []storage.ID {
+	if rt := c.queues[queueKey{run.Group, run.Subscriber}]; rt != nil {
+		return rt.runner.BatchOf(run)
+	}
+	return nil
+}
+
 // TimeoutOf returns the timeout of a running handler, or 0 if it has none.
 func (c *Consumer) TimeoutOf(run *Run) time.Duration {
 	if rt := c.queues[queueKey{run.Group, run.Subscriber}]; rt != nil {

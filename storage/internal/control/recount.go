@@ -2,18 +2,25 @@ package control
 
 import (
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/storage"
 )
 
-// maxRecounted bounds the rows that a recount reads of each queue.
-const maxRecounted = 10_000
+const (
+	// maxRecounted bounds the rows that a recount reads of each queue.
+	maxRecounted = 10_000
+	// maxRecountTime keeps many queues on a slow link from delaying the first count's result.
+	maxRecountTime = 4 * time.Second
+)
 
 // Recount counts each subscription's backlog separately, after one large backlog has used up the limit of a count.
 type Recount struct {
 	// Most is the limit for each queue of a subscription.
 	Most int
 
+	begun   time.Time
+	gaveUp  bool
 	states  []storage.State // whose counts were cut
 	lines   Lines
 	crowded []storage.SubscriptionName
@@ -21,7 +28,7 @@ type Recount struct {
 
 // NewRecount returns nil if the backlogs in c are complete.
 func NewRecount(q storage.CountQuery, c storage.Counts) *Recount {
-	r := &Recount{Most: min(q.Most, maxRecounted), lines: Lines{}}
+	r := &Recount{Most: min(q.Most, maxRecounted), begun: time.Now(), lines: Lines{}}
 	for _, count := range c.States {
 		if count.More && (count.State == storage.StateScheduled || count.State == storage.StateRetrying) {
 			r.states = append(r.states, count.State)
@@ -31,6 +38,12 @@ func NewRecount(q storage.CountQuery, c storage.Counts) *Recount {
 		return nil
 	}
 	return r
+}
+
+// GivesUp is called before each queue. Once it has returned true, Apply changes nothing.
+func (r *Recount) GivesUp() bool {
+	r.gaveUp = r.gaveUp || time.Since(r.begun) > maxRecountTime
+	return r.gaveUp
 }
 
 // Add adds rows of a subscription. It ignores the states that need no recount.
@@ -50,6 +63,9 @@ func (r *Recount) MarkCrowded(group, subscriber string) {
 
 // Apply replaces the lines of the first count, except where that has the better lower bound for a crowded subscription.
 func (r *Recount) Apply(c storage.Counts) storage.Counts {
+	if r.gaveUp {
+		return c
+	}
 	for _, first := range c.Lines {
 		crowded := slices.Contains(r.crowded, storage.SubscriptionName{Group: first.Group, Subscriber: first.Subscriber})
 		if !slices.Contains(r.states, first.State) || crowded && first.Rows > r.lines[keyOf(first)].Rows {
