@@ -8,7 +8,6 @@ import (
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
-	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/internal/util/nilcheck"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -44,18 +43,13 @@ func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 }
 
 // txForStatement keeps work for another tenant from beginning the handler's transaction as that tenant.
-// Only the pools that follow the context call it, and they keep the value to themselves.
-func txForStatement(ctx context.Context) (any, error) {
-	return txFromContext(tenant.OfHandler(ctx), txsession.HiddenValue)
-}
+func txForStatement(ctx context.Context) (any, error) { return TxFromContext(tenant.OfHandler(ctx)) }
 
 // TxFromContext returns the transaction of ContextWithTx, or else the running
 // handler's inbox transaction, which begins on first use and commits when the handler
 // succeeds. With gormstore it is a *gorm.DB, and with pgxstore a pgx.Tx. It returns ErrNoTx if there is neither,
 // as in a group with BrokerRetry.
-func TxFromContext(ctx context.Context) (Tx, error) { return txFromContext(ctx, storage.Tx.Value) }
-
-func txFromContext(ctx context.Context, valueOf func(storage.Tx) any) (Tx, error) {
+func TxFromContext(ctx context.Context) (Tx, error) {
 	if tx := ctx.Value(txKey{}); !nilcheck.IsNil(tx) {
 		if _, none := tx.(noTx); !none && ctx.Value(ownTxKey{}) == nil && handlercall.InTx(ctx) { // middleware may have passed on a transaction that messages share
 			if err := handlercall.From(ctx).UseTx(); err != nil {
@@ -71,5 +65,5 @@ func txFromContext(ctx context.Context, valueOf func(storage.Tx) any) (Tx, error
 	if err != nil {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
-	return valueOf(tx), nil
+	return tx.Value(), nil
 }

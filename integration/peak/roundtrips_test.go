@@ -123,7 +123,7 @@ func openCounted(t *testing.T, kind, dsn string) *gormstore.Store {
 // The handler makes an update and an insert, each in gorm's default transaction.
 func TestRoundTripsOfAHandler(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8, "own postgres": 7, "own mariadb": 11} {
+	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8, "own postgres": 8, "own mariadb": 12} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var counter tripCounter

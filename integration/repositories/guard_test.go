@@ -3,41 +3,48 @@ package repositories
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 
-	"gorm.io/gorm"
-
-	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
 )
 
-// The store leaves out its check for an ended transaction only if it has seen every statement.
-func TestATransactionEndedPastTheContextIsNoticedAfterOrdinaryStatements(t *testing.T) {
+// MariaDB rolls the transaction back, but reports no error for a deadlock in a DO statement.
+func TestARollbackThatATriggerHidesIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(s *site) {
+		for _, statement := range []string{
+			"CREATE TABLE counters (id integer PRIMARY KEY, n integer) SELECT seq AS id, 0 AS n FROM seq_1_to_100",
+			"CREATE TABLE events (n integer)",
+			"CREATE FUNCTION bump() RETURNS integer MODIFIES SQL DATA BEGIN UPDATE counters SET n = n + 1 WHERE id = 1; RETURN 1; END",
+			"CREATE TRIGGER counted AFTER INSERT ON events FOR EACH ROW DO bump()",
+		} {
+			harness.Must(s.T, s.gorm.Exec(statement).Error)
+		}
 		s.start()
-		s.fails("a rollback on the real transaction", "transaction", func(ctx context.Context) error {
+		rival := s.store.DB().Begin()
+		defer rival.Rollback()
+		harness.Must(s.T, rival.Exec("UPDATE counters SET n = 1").Error) // the smaller transaction is the victim
+		ended := make(chan error, 1)
+		var attempts atomic.Int64
+		s.handle("run", func(ctx context.Context) error {
 			if err := insert(ctx, s.sql, 1); err != nil {
 				return err
 			}
-			tx, err := cap.TxFromContext(ctx)
-			if err != nil {
-				return err
+			if attempts.Add(1) == 1 {
+				go func() { ended <- errors.Join(rival.Exec("SELECT n FROM items FOR UPDATE").Error, rival.Rollback().Error) }()
 			}
-			_, err = tx.(*gorm.DB).Statement.ConnPool.ExecContext(ctx, "ROLLBACK")
+			_, err := s.sql.ExecContext(ctx, "INSERT INTO events VALUES (1)")
 			return err
 		})
-	}, "own pq", "own mariadb")
-}
-
-func TestAProcedureThatRollsBackIsNoticedAfterOrdinaryStatements(t *testing.T) {
-	t.Parallel()
-	eachSite(t, func(s *site) {
-		if err := s.gorm.Exec("CREATE PROCEDURE undoes() ROLLBACK").Error; err != nil {
-			s.Fatal(err)
+		harness.Must(s.T, <-ended)
+		if s.kind == "mariadb" { // as after any statement that has ended the transaction, whose later writes a retry would repeat
+			s.expect("a hidden deadlock", "transaction")
+			return
 		}
-		s.start()
-		s.fails("a procedure", "transaction", func(ctx context.Context) error {
-			return errors.Join(insert(ctx, s.sql, 1), s.gorm.WithContext(ctx).Exec("CALL undoes()").Error)
-		})
-	}, "own mariadb")
+		s.expect("a hidden deadlock", "", 1)
+		if attempts.Load() != 2 {
+			s.Errorf("the handler has run %d times, want 2", attempts.Load())
+		}
+	}, "mariadb", "own mariadb")
 }

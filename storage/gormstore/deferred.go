@@ -17,13 +17,13 @@ type deferrer func(query string, args []any, explain func(error) error) error
 func (s *Store) settleOrDefer(ctx context.Context, tx dialect.Conn, later deferrer, m storage.Member, outcomes []storage.Outcome) error {
 	d, ok := s.d.(dialect.RowCounter)
 	if !ok || !storage.IsBeforeCommit(ctx) || len(outcomes) == 0 || outcomes[0].Kind != storage.Succeed || !inOneStatement(outcomes) {
-		return s.settleInHandlerTx(ctx, tx, shortcuts{}, m, outcomes)
+		return s.settleInHandlerTx(ctx, tx, m, outcomes)
 	}
 	err := s.withRole(ctx, tx, func(role roleState) error {
 		if role == roleSwitched {
-			return s.settleOwned(ctx, tx, shortcuts{}, m, outcomes)
+			return s.settleOwned(ctx, tx, m, outcomes)
 		}
-		return s.settleOwned(ctx, &deferredUpdate{Conn: tx, later: later, s: s, d: d, rows: len(outcomes), role: role}, shortcuts{}, m, outcomes)
+		return s.settleOwned(ctx, &deferredUpdate{Conn: tx, later: later, s: s, d: d, rows: len(outcomes), role: role}, m, outcomes)
 	})
 	if err != nil {
 		return s.txError(err)

@@ -88,6 +88,12 @@ type preparedTx struct {
 	from *statements
 }
 
+// keepsNoStatements reports whether tx is known to keep no prepared statement for each text, as a wrapper may.
+func keepsNoStatements(tx dialect.Conn) bool {
+	t, ok := tx.(*preparedTx)
+	return ok && t.own != nil && !t.from.keep
+}
+
 func (t *preparedTx) stmt(ctx context.Context, text string) *sql.Stmt {
 	if t.own == nil || !t.from.keep {
 		return nil

@@ -33,7 +33,6 @@ type Session struct {
 	callouts      atomic.Uint64 // odd during a Callout
 	writes        atomic.Int64  // see NoteWrite
 	idle          idleness
-	watched       atomic.Bool // no statement can have bypassed the Session; see Watch
 
 	turn     chan struct{} // whoever has sent to it may use the connection and the following fields
 	stack    []*savepoint  // those that exist in the database, oldest first
@@ -44,7 +43,6 @@ type Session struct {
 	doubt    error         // of gocap's last statement; the next statement first checks whether it has ended the transaction
 	panicked bool          // the driver has panicked, after which a rollback may never return
 	sealed   bool          // its owner is ending it
-	unusual  bool          // a statement has failed, or may have done more than to read, lock and write rows
 
 	unreleased int // ended savepoints below the stack; see mayStayUnreleased
 }

@@ -42,7 +42,6 @@ func (c Scope) RunOwn(ctx context.Context, f func() error) error {
 	s.NoteWrite()
 	err = f()
 	s.doubt = cmp.Or(s.doubt, err)
-	s.watch(r, err)
 	return s.explain(err)
 }
 
@@ -203,7 +202,6 @@ func (c Scope) run(ctx context.Context, s *Session, r *request, f func(context.C
 	if err == nil {
 		err = c.call(ctx, s, f)
 	}
-	s.watch(r, err)
 	if err == nil {
 		s.aborted = nil
 		s.record(sp, r.kind)

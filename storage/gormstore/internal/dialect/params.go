@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -17,6 +18,9 @@ func (s IDSet) Add(ids []storage.ID) {
 		s[id] = true
 	}
 }
+
+// ErrOutsideTx means that a statement with Completion.InTx has found that its transaction had ended before.
+var ErrOutsideTx = errors.New("the transaction had ended")
 
 // Completion identifies the owner that records outcomes. Done receives the changed
 // ids.

@@ -328,7 +328,10 @@ func (d *mysql) change(ctx context.Context, tx dialect.Conn, s dialect.Completio
 		return err
 	}
 	n, err := change.Affected(ctx, tx)
+	number, _, _ := dberror.MySQL(err)
 	switch {
+	case s.InTx && number == mysqlOutOfRange: // see stillInTx
+		return fmt.Errorf("%w: %w", dialect.ErrOutsideTx, err)
 	case err != nil:
 		return err
 	case n == int64(len(ids)):
@@ -341,7 +344,16 @@ func (d *mysql) change(ctx context.Context, tx dialect.Conn, s dialect.Completio
 
 // unfinished is the condition for rows of a member by their ids, and its values.
 func (d *mysql) unfinished(s dialect.Completion, ids []storage.ID) (string, []any) {
-	return " WHERE id IN (" + dialect.Placeholders(len(ids)) + ") AND owner = ? AND expires_at IS NULL", append(dialect.IDArgs(ids), s.Owner)
+	return " WHERE id IN (" + dialect.Placeholders(len(ids)) + ") AND owner = ? AND expires_at IS NULL" + d.stillInTx(s), append(dialect.IDArgs(ids), s.Owner)
+}
+
+// stillInTx is a condition that fails if a handler's transaction has ended. MariaDB can roll a transaction back
+// without an error, if a trigger or function meets a deadlock in a DO statement. The pool of mysql.Open cannot see that.
+func (d *mysql) stillInTx(s dialect.Completion) string {
+	if !s.InTx {
+		return ""
+	}
+	return " AND " + d.inTransaction("1")
 }
 
 func (d *mysql) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID, keep dialect.Retention) error {
@@ -356,7 +368,7 @@ func (d *mysql) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Completi
 	}
 	var change dialect.Query
 	if s.Literals && len(ids) == 1 { // by default, the driver takes a further round trip for a statement with arguments
-		row := fmt.Sprintf(" WHERE id IN (x'%x') AND owner = %d AND expires_at IS NULL", ids[0][:], s.Owner)
+		row := fmt.Sprintf(" WHERE id IN (x'%x') AND owner = %d AND expires_at IS NULL", ids[0][:], s.Owner) + d.stillInTx(s)
 		change = dialect.SQL(update(strconv.FormatInt(keep.Micros, 10), row))
 	} else {
 		change = dialect.Query{Text: update("?", where), Args: append([]any{keep.Micros}, args...)}
