@@ -78,8 +78,7 @@ func (s *services) pausedGroups(ctx context.Context, m *operator.Message) []*ope
 	if m.Box == operator.Published.String() && (m.State != operator.Succeeded || m.Expired) {
 		return nil
 	}
-	deliveries, failed := s.operators().Deliveries(ctx, m.MessageID)
-	s.failed = append(s.failed, failed...)
+	deliveries, _ := s.operators().Deliveries(ctx, m.MessageID) // a user who may read only the messages still gets those
 	return slices.DeleteFunc(deliveries, func(d *operator.Delivery) bool { return !d.Paused || d.Received != nil })
 }
 
