@@ -32,7 +32,10 @@ func TestARollbackThatATriggerHidesIsNoSuccess(t *testing.T) {
 				return err
 			}
 			if attempts.Add(1) == 1 {
-				go func() { ended <- errors.Join(rival.Exec("SELECT n FROM items FOR UPDATE").Error, rival.Rollback().Error) }()
+				go func() {
+					err := rival.Exec("SELECT n FROM items FOR UPDATE").Error
+					ended <- errors.Join(err, rival.Rollback().Error)
+				}()
 			}
 			_, err := s.sql.ExecContext(ctx, "INSERT INTO events VALUES (1)")
 			return err
