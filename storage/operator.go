@@ -346,7 +346,7 @@ type Counts struct {
 	// Held counts, by group, those of the failed rows in Lines that are held.
 	Held map[string]int `json:",omitempty"`
 	// Recounted is optional in the result of SubscriptionInspector.CountBySubscription. It means that StateCount.More
-	// of the scheduled and the retrying rows applies only to the Crowded subscriptions. The lines of all others are complete.
+	// of the scheduled and the retrying rows applies only to the Crowded subscriptions. Those lines of all others are complete.
 	Recounted bool               `json:"-"`
 	Crowded   []SubscriptionName `json:"-"`
 }

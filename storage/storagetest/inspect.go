@@ -20,7 +20,7 @@ func inspectCases() []testCase {
 		{"inspect/keys-unmatched", "Unmatched rows are counted whether they have a key or not.", inspectKeysUnmatched},
 		{"inspect/keys-versions", versions + "Rows with an ordering key are counted, too.", inspectKeysVersions},
 		{"inspect/subscriptions", "A SubscriptionInspector reports counts and overdue time for each subscription.", inspectSubscriptions},
-		{"inspect/subscriptions-crowded", "With Counts.Recounted, the lines of the subscriptions that are not Crowded are complete.", inspectCrowded},
+		{"inspect/subscriptions-crowded", "With Counts.Recounted, the scheduled and retrying lines of the subscriptions that are not Crowded are complete.", inspectCrowded},
 		{"inspect/finished", why + "Finished rows are not counted.", inspectFinished},
 		{"inspect/versions", versions, inspectVersions},
 		{"inspect/versions-live", versions + "Living reports a live instance of this table and version.", inspectLive},

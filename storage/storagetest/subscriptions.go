@@ -77,13 +77,15 @@ func inspectCrowded(e *env) {
 	}
 	counts := map[string]int{}
 	for _, l := range c.Lines {
-		if l.Subscriber == "small" {
+		switch {
+		case l.State == storage.StateFailed: // it is not recounted, and the rows of other versions can use up its limit
+		case l.Subscriber == "small":
 			counts[l.State.String()] = l.Rows
-		} else if l.Rows < most || l.Rows > 2*most {
+		case l.Rows < most || l.Rows > 2*most:
 			e.Errorf("got %+v, want %d to %d rows", l, most, 2*most)
 		}
 	}
-	if want := (map[string]int{"scheduled": 3, "retrying": 1, "failed": 1}); !maps.Equal(counts, want) {
+	if want := (map[string]int{"scheduled": 3, "retrying": 1}); !maps.Equal(counts, want) {
 		e.Errorf("counted %v beside large backlogs, want %v", counts, want)
 	}
 	slices.SortFunc(c.Crowded, func(a, b storage.SubscriptionName) int { return strings.Compare(a.Subscriber, b.Subscriber) })
