@@ -64,6 +64,34 @@ func TestMessagesThatFailAgainAfterARetryAreShownEverywhere(t *testing.T) {
 	})
 }
 
+func TestTheResultOfARetryShowsOnlyItsBoxAndGroup(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		must(t, s.bus.Publish(s.Context(), cap.NoTx, "unroutable", 1))
+		s.open(http.MethodPost, "apply?action=retry&state=failed&most=all")
+		result := s.find(s.get("audit"), "change?")
+		for filter, rows := range map[string]string{
+			"":               "Outbox 0 1 0 order.placed billing 0 0 1",
+			"&box=published": "Outbox 0 1 0",
+			"&box=received":  "order.placed billing 0 0 1",
+			"&group=billing": "order.placed billing 0 0 1",
+		} {
+			s.wantText(s.get(result+filter), "Retrying Failed "+rows+" These numbers")
+		}
+	})
+}
+
+func TestParkedMessagesCountAsFailedInTheNavigationAndOnTheTab(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		s.addReport("direct", operator.Instance{Queues: []operator.QueueDepth{{Group: "direct", Parked: 3, MeasuredAt: time.Now()}}})
+		s.wantText(s.get("failures"), "Failures Failed 4 Map", "cause Failed 4 Retrying")
+		s.wantText(s.get("failures?group=billing"), "billing Failed 1 Retrying")
+	})
+}
+
 func TestBrowsingAddsOneCountInFiveSeconds(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
@@ -200,6 +228,7 @@ func TestARowAndTheFormSayWhyASubscriptionIsSlow(t *testing.T) {
 	inSiteWith(t, []subscribe.Subscription{
 		subscribe.To("order.placed", slow, subscribe.Group("busy"), subscribe.Concurrency(30)),
 		subscribe.To("order.paid", slow, subscribe.Group("busy"), subscribe.Concurrency(8)),
+		subscribe.To("order.paid", slow, subscribe.Group("ledger"), subscribe.Sequential("books")),
 		subscribe.To("order.placed", slow, subscribe.Group("limited"), subscribe.RateLimit(100, 90*time.Second), subscribe.GlobalConcurrency(3)),
 		subscribe.To("order.placed", broken, subscribe.Group("broken"), subscribe.CircuitBreaker(subscribe.BreakerConfig{Window: 2})),
 	}, func(s *site) {
@@ -208,7 +237,8 @@ func TestARowAndTheFormSayWhyASubscriptionIsSlow(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		limits := "RateLimit: 100 per 90 s in all instances GlobalConcurrency: 3 at once in all instances"
-		s.wantText(s.get("subscriptions"), "25 of 30 workers busy", "0 of 8 workers busy · 3 taken by other subscriptions", "3 of 3 workers busy "+limits, "breaker open on 1 of 1 instances")
+		s.wantText(s.get("subscriptions"), "25 of 30 workers busy", "0 of 8 workers busy · 3 taken by other subscriptions", "3 of 3 workers busy "+limits, "breaker open on 1 of 1 instances",
+			"Sequential: one message at a time")
 		const form = "confirm?action=set-workers&subscriber=order.placed&group="
 		s.wantText(s.get(form+"limited"), "Change the workers This subscription has a limit, which more workers do not raise. "+limits)
 		s.wantText(s.get(form+"broken"), "Change the workers Its circuit breaker is open.")

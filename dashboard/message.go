@@ -84,7 +84,9 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	p.Related = tableOf(slices.DeleteFunc(related.Messages, func(other *operator.Message) bool { return p.Flow.find(other.MessageID) != nil }))
 	p.PartialRelated = related.Partial
 	r.markRunning(ctx, p.Related.Rows)
-	d.renewCounts(ctx, r)
+	if !mayBeInBacklog(m) { // otherwise whyWaiting has done that
+		d.renewCounts(ctx, r)
+	}
 	return render(d, r, "message", p)
 }
 
@@ -114,13 +116,17 @@ func (p *messagePage) addAttempts(ctx context.Context, op *operator.Operator) (e
 	return nil
 }
 
+func mayBeInBacklog(m *operator.Message) bool {
+	return m.ExpiresAt.IsZero() && !m.Held && time.Until(m.DueAt) <= 0
+}
+
 // whyWaiting has the backlog counted only for a message that may wait in it.
 func (d *Dashboard) whyWaiting(ctx context.Context, r *request, m *operator.Message) ([]operator.WaitReason, error) {
 	if !m.ExpiresAt.IsZero() {
 		return nil, nil
 	}
 	op := r.service.op
-	if !m.Held && time.Until(m.DueAt) <= 0 {
+	if mayBeInBacklog(m) {
 		census, _ := d.census(ctx, r, r.service)
 		op = op.WithCensus(census)
 	}

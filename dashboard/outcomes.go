@@ -15,6 +15,7 @@ type outcomes struct {
 	Rows []outcomeRow
 }
 
+// outcomeRow covers the outbox if it has no Group, and a whole group if it has no Subscriber.
 type outcomeRow struct {
 	operator.SubscriptionID
 
@@ -43,11 +44,13 @@ func (d *Dashboard) outcomes(ctx context.Context, r *request) *outcomes {
 		add(operator.Received, named)
 		return out
 	}
-	if r.Form.Get("box") != operator.Received.String() {
-		add(operator.Published, operator.SubscriptionID{})
+	box := r.Form.Get("box")
+	if box != operator.Received.String() && named == (operator.SubscriptionID{}) {
+		add(operator.Published, named)
 	}
 	for _, id := range census.Subscriptions() {
-		if (named.Group == "" || named.Group == id.Group) && (named.Subscriber == "" || named.Subscriber == id.Subscriber) {
+		selected := (named.Group == "" || named.Group == id.Group) && (named.Subscriber == "" || named.Subscriber == id.Subscriber)
+		if selected && box != operator.Published.String() {
 			add(operator.Received, id)
 		}
 	}
