@@ -105,7 +105,7 @@ func TestShutdownCountsNothing(t *testing.T) {
 				t.Errorf("a clean stop was charged: takeovers %d", rec.Takeovers)
 			}
 		}
-		if n := s.d.Hand().Len(); n != 0 {
+		if n := s.d.InFlight().Len(); n != 0 {
 			t.Errorf("%d rows left in flight", n)
 		}
 	})
@@ -207,7 +207,7 @@ func TestTheWindowIsHonoured(t *testing.T) {
 		peak := 0
 		for range 5000 {
 			time.Sleep(100 * time.Microsecond)
-			peak = max(peak, s.d.Hand().Len())
+			peak = max(peak, s.d.InFlight().Len())
 		}
 		if peak > 100 || peak < 50 {
 			t.Errorf("%d rows in flight, the window is 100", peak)
@@ -236,7 +236,7 @@ func TestLargeBodiesAreBounded(t *testing.T) {
 		s.start()
 		for range 60 {
 			time.Sleep(250 * time.Millisecond)
-			now.Store(int64(s.d.Hand().Len()) * size)
+			now.Store(int64(s.d.InFlight().Len()) * size)
 			peak.Store(max(peak.Load(), now.Load()))
 		}
 		if limit := int64(64<<20 + 8<<20 + size); peak.Load() > limit {

@@ -85,7 +85,7 @@ func startManyQueues(t *testing.T) *manyQueues {
 		t.Fatal(err)
 	}
 	m.order = processor.NewOrder(processor.OrderConfig{
-		Keeper: renewer, Hand: &engine.InFlight{}, Taker: m, Log: quietLog(s.log), PollInterval: time.Hour, BatchSize: 500, MaxBytes: 100 << 10,
+		Renewer: renewer, InFlight: &engine.InFlight{}, Taker: m, Log: quietLog(s.log), PollInterval: time.Hour, BatchSize: 500, MaxBytes: 100 << 10,
 	})
 	s.background(renewer.Run)
 	s.background(m.order.Run)

@@ -108,7 +108,7 @@ func TestManyCommitsAtOnceDoNotExceedTheWindow(t *testing.T) {
 			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(30, "a")})
 		}
 		time.Sleep(100 * time.Millisecond)
-		if n := s.d.Hand().Len(); n > 100 || n < 75 {
+		if n := s.d.InFlight().Len(); n > 100 || n < 75 {
 			t.Errorf("%d rows in flight, the window is 100", n)
 		}
 		close(release)

@@ -8,14 +8,14 @@ import (
 // NewAlso returns a NeedRetry for an additional version, with the same taker and
 // in-flight set. It notices free capacity only every PollInterval.
 func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
-	cfg.Keeper = renewer
+	cfg.Renewer = renewer
 	cfg.Taker = unsignalled{cfg.Taker}
 	return NewNeedRetry(cfg)
 }
 
 // NewAlsoOrder is like NewAlso, for rows with a key.
 func NewAlsoOrder(cfg OrderConfig, renewer *engine.Renewer) *Order {
-	cfg.Keeper = renewer
+	cfg.Renewer = renewer
 	cfg.Taker = unsignalledKeys{cfg.Taker}
 	return NewOrder(cfg)
 }

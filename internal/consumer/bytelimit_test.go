@@ -35,7 +35,7 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 			r.Inject("t", strconv.Itoa(i), body)
 		}
 		testrig.Elapse(10 * time.Second)
-		if got := r.Consumer.Hand().Len(); got < 8 || got > 24 {
+		if got := r.Consumer.InFlight().Len(); got < 8 || got > 24 {
 			t.Errorf("%d messages of 4 MiB in flight, want from 32 MiB to 64 MiB and a delivery or two", got)
 		}
 		close(release)

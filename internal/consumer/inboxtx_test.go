@@ -104,7 +104,7 @@ func TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce(t *testing.T) {
 		if rec := r.Record(); runs != 2 || effects(r) != 1 || rec.Status != storage.Succeeded || rec.Retries != 1 {
 			t.Errorf("%d runs, %d effects, row %v with %d failed attempts, want 2 runs and 1 effect", runs, effects(r), rec.Status, rec.Retries)
 		}
-		if n := r.Consumer.Hand().Len(); n != 0 {
+		if n := r.Consumer.InFlight().Len(); n != 0 {
 			t.Errorf("%d rows still in flight", n)
 		}
 	})

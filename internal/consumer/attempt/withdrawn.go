@@ -88,7 +88,7 @@ func (a *attempt) recheck() error {
 
 func (a *attempt) runningRows() []*engine.Row {
 	running := a.tasks[:max(1, a.started.Load())]
-	if !a.rt.Joins {
+	if !a.rt.TakesBatch {
 		running = running[len(running)-1:]
 	}
 	return rowsOf(running)

@@ -154,11 +154,11 @@ func (r *Rig) addPollers() {
 	c := r.Consumer
 	cfg := r.Config
 	r.retry = processor.NewNeedRetry(processor.NeedRetryConfig{
-		Keeper: r.Renewer, Hand: c.Hand(), Taker: c, Log: cfg.Log,
+		Renewer: r.Renewer, InFlight: c.InFlight(), Taker: c, Log: cfg.Log,
 		PollInterval: time.Second, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Behind: c.SetBehind,
 	})
 	r.order = processor.NewOrder(processor.OrderConfig{
-		Keeper: r.Renewer, Hand: c.Hand(), Taker: keyTaker{c}, Log: cfg.Log,
+		Renewer: r.Renewer, InFlight: c.InFlight(), Taker: keyTaker{c}, Log: cfg.Log,
 		PollInterval: time.Second, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes,
 	})
 	c.Share(consumer.Sharing{MaxBacklog: MaxBacklog, MaxOrderedBacklog: 10 * MaxBacklog, Poll: r.retry.ExpectUnowned})
