@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -36,7 +37,7 @@ type bufferedTx struct {
 // buffered returns the handler's transaction, as a *bufferedTx if the attempt allows that.
 func (s session) buffered(ctx context.Context, tx storage.Tx) storage.Tx {
 	buffer := handlercall.From(ctx).Buffer(func(sharing handlercall.Sharing) handlercall.Buffer {
-		return &bufferedTx{Tx: tx, SagaStore: s.store.SagaStore, batches: sagabatch.Of(s.store.SagaStore), sharing: sharing, updated: map[string]storage.SagaRecord{}}
+		return &bufferedTx{Tx: tx, SagaStore: s.store.SagaStore, batches: builtin.SagaBatches(s.store.SagaStore), sharing: sharing, updated: map[string]storage.SagaRecord{}}
 	})
 	if b, ok := buffer.(*bufferedTx); ok {
 		return b
@@ -81,30 +82,31 @@ func (b *bufferedTx) keep(change func()) error {
 // LockSaga locks the sagas of all the transaction's messages in its first call. They have the
 // same name, because they are for one coordinator.
 func (b *bufferedTx) LockSaga(ctx context.Context, _ storage.Tx, key storage.SagaKey) ([]byte, error) {
+	if b.batches == nil {
+		return b.SagaStore.LockSaga(ctx, b.Tx, key)
+	}
+	ifLocked := sagabatch.Wait
 	if b.sharing.Speculative {
-		ctx = sagabatch.ContextWithNoWait(ctx)
+		ifLocked = sagabatch.MayFail
 	}
 	var err error
-	b.lockAll.Do(func() { err = b.lockSagas(ctx, key.Name) })
+	b.lockAll.Do(func() { err = b.lockSagas(ctx, key.Name, ifLocked) })
 	if err != nil {
 		return nil, err
 	}
 	if content := b.content(key.ID); content != nil {
 		return content, nil
 	}
-	return b.SagaStore.LockSaga(ctx, b.Tx, key)
+	return b.batches.LockSaga(ctx, b.Tx, key, ifLocked)
 }
 
 // lockSagas locks in the order of the ids, so that transactions with replies for the same sagas do not deadlock.
-func (b *bufferedTx) lockSagas(ctx context.Context, name string) error {
-	if b.batches == nil {
-		return nil
-	}
+func (b *bufferedTx) lockSagas(ctx context.Context, name string, ifLocked sagabatch.IfLocked) error {
 	ids := b.sagaIDs()
 	if len(ids) < 2 {
 		return nil
 	}
-	locked, err := b.batches.LockSagas(ctx, b.Tx, name, ids)
+	locked, err := b.batches.LockSagas(ctx, b.Tx, name, ids, ifLocked)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/bridge/standby"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
@@ -23,16 +22,25 @@ func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State
 	ended, remove := waiters.add(waitKey{bus, storage.SagaKey{Name: d.Name, ID: id}})
 	defer remove()
 	wait := backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
+	next := latest
 	for {
-		state, err := d.getConfirmed(ctx, bus, id)
+		state, err := d.read(ctx, bus, id, next)
+		ends := state.Status.Finished() || state.Status == NeedsAttention
 		switch {
-		case err != nil, state.Status.Finished():
+		case err != nil:
 			return state, err
+		case ends && next != confirmed:
+			next = confirmed
+			continue
+		case state.Status.Finished():
+			return state, nil
 		case state.Status == NeedsAttention:
 			return state, fmt.Errorf("saga %s %q: %w: %s", d.Name, id, ErrNeedsAttention, state.Problem)
 		}
+		next = latest
 		select {
 		case <-ended:
+			next = confirmed
 		case <-time.After(wait.Next()):
 		case <-ctx.Done():
 			return state, fmt.Errorf("saga %s %q is still %s: %w", d.Name, id, state.Status, context.Cause(ctx))
@@ -40,15 +48,20 @@ func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State
 	}
 }
 
-// getConfirmed is Get, but returns a state that ends a Wait only when a failover cannot undo it.
-func (d Definition[D]) getConfirmed(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
-	var read standby.Read
-	state, err := d.Get(read.Context(ctx), bus, id)
-	if err != nil || !read.Unconfirmed || !state.Status.Finished() && state.Status != NeedsAttention {
-		return state, err
-	}
-	read.Confirm = true
-	return d.Get(read.Context(ctx), bus, id)
+// consistency says whether a failover may still undo what is read.
+type consistency uint8
+
+const (
+	latest    consistency = iota
+	confirmed             // it can wait for a standby
+)
+
+// confirming is a store whose reads a failover cannot undo.
+type confirming struct{ storage.SagaStore }
+
+func (c confirming) Sagas(ctx context.Context, q storage.SagaQuery) ([][]byte, error) {
+	q.Confirmed = true
+	return c.SagaStore.Sagas(ctx, q)
 }
 
 // waiters has the running calls of Wait.

@@ -58,4 +58,8 @@ type SagaQuery struct {
 	DueBy              time.Time
 	BeforeRun          string
 	Limit              int // at least 1
+
+	// Confirmed asks for a result that a failover cannot undo, which may wait for a standby. It selects nothing.
+	// A storage ignores it if all its reads are such.
+	Confirmed bool
 }

@@ -83,7 +83,7 @@ func TestRisksAreReported(t *testing.T) {
 	} {
 		exec(t, s.db, c.change)
 		must(t, s.Check(t.Context()))
-		if got := strings.Join(slices.DeleteFunc(slices.Clone(s.Risks()), harness.IsCrashWarning), ""); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		if got := strings.Join(slices.DeleteFunc(harness.Risks(s), harness.IsCrashWarning), ""); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("after %s: %q, want %q", c.change, got, c.want)
 		}
 	}

@@ -75,7 +75,7 @@ func TestMigratedColumnsGiveNoWarning(t *testing.T) {
 		t.Helper()
 		ctx := t.Context()
 		harness.Must(t, errors.Join(store.Migrate(ctx), store.MigrateSagas(ctx), store.MigrateSchedules(ctx), store.MigrateTenants(ctx), store.Check(ctx)))
-		if harness.Mentions(store.Risks(), "NULL") {
+		if harness.Mentions(harness.Risks(store), "NULL") {
 			t.Errorf("risks: %q", store.Risks())
 		}
 	})
@@ -92,7 +92,7 @@ func TestWhatADBAMayChange(t *testing.T) {
 	}
 	bus := harness.StartBus(t, store, newQueue(), harness.WithSubscriptions(billOn(store.ContextDB())))
 	publishAndAwait(t, bus, store.DB())
-	if harness.Mentions(store.Risks(), "column") {
+	if harness.Mentions(harness.Risks(store), "column") {
 		t.Errorf("risks: %q", store.Risks())
 	}
 	harness.Stop(t, bus)

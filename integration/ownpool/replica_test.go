@@ -98,7 +98,7 @@ func wantNoSplitNote(t *testing.T, store *gormstore.Store, situation string) {
 	t.Helper()
 	for range 3 {
 		harness.Must(t, store.Check(t.Context()))
-		if harness.Mentions(store.Risks(), splitNote) {
+		if harness.Mentions(harness.Risks(store), splitNote) {
 			t.Fatalf("%s gives a note: %q", situation, store.Risks())
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
@@ -56,8 +57,8 @@ func TestSagaBatchesInEveryQueryMode(t *testing.T) {
 			r.Status, r.Content = "completed", []byte(id)
 			records = append(records, r)
 		}
-		harness.Must(t, sagabatch.Of(s.store).UpdateSagas(ctx, tx, records))
-		got, err := sagabatch.Of(s.store).LockSagas(ctx, tx, "order", append(ids, "missing", "a"))
+		harness.Must(t, builtin.SagaBatches(s.store).UpdateSagas(ctx, tx, records))
+		got, err := builtin.SagaBatches(s.store).LockSagas(ctx, tx, "order", append(ids, "missing", "a"), sagabatch.Wait)
 		if err != nil || len(got) != 2 || string(got[ids[0]]) != ids[0] || string(got[ids[1]]) != ids[1] {
 			t.Errorf("%v: locked %q: %v", mode, got, err)
 		}

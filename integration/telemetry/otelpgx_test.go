@@ -138,7 +138,9 @@ func TestOtelpgxBehindTheTracerOfPgxtx(t *testing.T) {
 	s := start(t, opts, capotel.Config{})
 
 	must(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
-		if pgxtx.EndOf(tx.Conn()) == nil {
+		w, err := store.Bind(tx)
+		must(t, err)
+		if _, ok := storage.As[storage.EndNotifier](w); !ok {
 			return errors.New("the end of the transaction will not be reported")
 		}
 		return s.Publish(t.Context(), tx, "order", 1)

@@ -4,7 +4,8 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/bridge/sagabatch"
+	"github.com/capbus/gocap/internal/bridge/builtin"
+	"github.com/capbus/gocap/internal/bridge/hidden"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -14,7 +15,7 @@ func TestBuiltInStoreHasSagaBatchesUnlessEmbedded(t *testing.T) {
 	t.Parallel()
 	type builtIn interface {
 		storage.SagaStore
-		sagabatch.Provider
+		hidden.Owner[builtin.Extras]
 	}
 	for _, kind := range []string{"memstore", "sqlite", harness.MongoDB} {
 		t.Run(kind, func(t *testing.T) {
@@ -23,10 +24,10 @@ func TestBuiltInStoreHasSagaBatchesUnlessEmbedded(t *testing.T) {
 			if kind != "memstore" {
 				s = harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 2).(builtIn)
 			}
-			if sagabatch.Of(s) == nil {
+			if builtin.SagaBatches(s) == nil {
 				t.Error("the store has no batches")
 			}
-			if sagabatch.Of(struct{ builtIn }{s}) != nil {
+			if builtin.SagaBatches(struct{ builtIn }{s}) != nil {
 				t.Error("a type that embeds the store has its batches")
 			}
 		})

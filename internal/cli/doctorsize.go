@@ -11,16 +11,16 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
-	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/internal/bridge/builtin"
 )
 
 // checkSize only informs, so it is no problem if the user may not read the sizes.
 func (d doctor) checkSize(ctx context.Context) ([]finding, error) {
-	sizes, err := d.db.store.TableSizes(ctx)
+	sizes, err := d.db.store.tableSizes(ctx)
 	if err != nil {
 		return []finding{{Status: severityOK, Detail: "unknown: " + err.Error()}}, nil //nolint:nilerr // see above
 	}
-	slices.SortStableFunc(sizes, func(a, b gormstore.TableSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	slices.SortStableFunc(sizes, func(a, b builtin.TableSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	var total int64
 	var largest []string
 	for i, size := range sizes {
@@ -44,8 +44,12 @@ func formatBytes(n int64) string {
 	return fmt.Sprintf("%.1f %s", size, units[0])
 }
 
-// TableSizes needs the privilege collStats.
-func (s mongoStore) TableSizes(ctx context.Context) (sizes []gormstore.TableSize, err error) {
+func (s sqlStore) tableSizes(ctx context.Context) ([]builtin.TableSize, error) {
+	return builtin.Of(s.Store).TableSizes(ctx)
+}
+
+// tableSizes needs the privilege collStats.
+func (s mongoStore) tableSizes(ctx context.Context) (sizes []builtin.TableSize, err error) {
 	for _, name := range s.withSchedules(ctx, "published", "received", "chunks", "metadata", "sagas") {
 		var shards []struct{ StorageStats struct{ TotalSize int64 } }
 		cursor, err := s.Database().Collection(s.prefix+name).Aggregate(ctx, bson.A{bson.M{"$collStats": bson.M{"storageStats": bson.M{}}}})
@@ -58,7 +62,7 @@ func (s mongoStore) TableSizes(ctx context.Context) (sizes []gormstore.TableSize
 		} else if err != nil {
 			return nil, err
 		}
-		size := gormstore.TableSize{Table: s.prefix + name}
+		size := builtin.TableSize{Table: s.prefix + name}
 		for _, shard := range shards {
 			size.Bytes += shard.StorageStats.TotalSize
 		}

@@ -20,6 +20,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -144,7 +145,7 @@ func (s sqlStore) migrations(ctx context.Context) (list []migration, err error) 
 }
 
 func (s sqlStore) checkPrivileges(ctx context.Context) (findings []finding, err error) {
-	grants, err := s.MissingGrants(ctx)
+	grants, err := builtin.Of(s.Store).MissingGrants(ctx)
 	if err != nil || len(grants) == 0 {
 		return nil, err
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
-// TxAborter returns a function that rolls back a *gorm.DB in a transaction, or nil for any other value.
+// txAborter returns a function that rolls back a *gorm.DB in a transaction, or nil for any other value.
 // Bus.JoinTx calls it.
-func (*Store) TxAborter(tx any) func(context.Context) {
+func txAborter(tx any) func(context.Context) {
 	db, ok := tx.(*gorm.DB)
 	if !ok || db == nil || db.Statement == nil {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -23,18 +24,12 @@ func (s *Store) PendingMigrations(ctx context.Context) ([]Migration, error) {
 	return list, nil
 }
 
-// Grant is a set of privileges on a table.
-type Grant struct {
-	Table      string   // quoted, with its schema if one is configured
-	Privileges []string // SELECT, INSERT, UPDATE or DELETE
-}
-
 // createdTable matches a table's name and its first column that can be assigned to.
 var createdTable = regexp.MustCompile(`(?m)^CREATE TABLE (?:IF NOT EXISTS )?(.+) \(\n(?:  seq .*\n)?  (\w+) `)
 
-// MissingGrants returns the privileges that a bus uses and the database user lacks. It
+// missingGrants returns the privileges that a bus uses and the database user lacks. It
 // only has statements planned, not executed. SQLite has no privileges.
-func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
+func (s *Store) missingGrants(ctx context.Context) ([]builtin.Grant, error) {
 	list, err := s.Migrations()
 	if err != nil || s.d.Name() == "sqlite" {
 		return nil, err
@@ -46,7 +41,7 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 	if s.d.Name() != "mysql" || s.seesMySQLTable(ctx, s.plain.Schedules().Table) {
 		list = append(list, Migration{Up: s.plain.Schedules().Create()})
 	}
-	var missing []Grant
+	var missing []builtin.Grant
 	for _, m := range list {
 		// The migration table is only read, which Check verifies.
 		up := strings.TrimSuffix(m.Up, s.plain.RecordMigration(m.Number, m.Name, m.Oldest))
@@ -56,7 +51,7 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 				return nil, fmt.Errorf("gormstore: check privileges on %s: %w", match[1], err)
 			}
 			if len(denied) > 0 {
-				missing = append(missing, Grant{Table: match[1], Privileges: denied})
+				missing = append(missing, builtin.Grant{Table: match[1], Privileges: denied})
 			}
 		}
 	}

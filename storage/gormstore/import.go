@@ -10,11 +10,11 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// Import inserts rows that have a history elsewhere, as "gocap import" does. It inserts the
+// importRows inserts rows that have a history elsewhere, as "gocap import" does. It inserts the
 // records into the table of m, which is from Join, and applies their outcomes in the same
 // transaction, so that a finished message never appears as waiting. It skips records that exist,
 // and returns the others. If it cannot take one, the error wraps storage.ErrUnstorable.
-func (s *Store) Import(ctx context.Context, m storage.Member, recs []*storage.Record, outcomes []storage.Outcome) ([]*storage.Record, error) {
+func (s *Store) importRows(ctx context.Context, m storage.Member, recs []*storage.Record, outcomes []storage.Outcome) ([]*storage.Record, error) {
 	own, ok := m.(*member)
 	if !ok || own.s != s {
 		return nil, errors.New("gormstore: import: the member is not from this store")

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/pool/keptconn"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -26,8 +24,8 @@ func (s *Store) reviewPool(err error) error {
 	case errors.Is(err, storage.ErrLost):
 		s.heartbeat.distrust()
 	case s.d.IsDenied(err):
-		if pool, _ := s.cfg.Closer.(keptconn.Unhooked); pool.Reconnect != nil && s.reconnect.allow() {
-			pool.Reconnect()
+		if s.opened.Reconnect != nil && s.reconnect.allow() {
+			s.opened.Reconnect()
 		}
 	case errors.Is(err, context.DeadlineExceeded) && s.mayHideLimit():
 		return fmt.Errorf("%w; %s", err, hiddenLimit)
@@ -43,17 +41,6 @@ func (s *Store) mayHideLimit() bool {
 	hasBeenIdle := s.kept.forHandlers.Load()
 	stats := s.sqlDB.Stats()
 	return !hasBeenIdle && stats.MaxOpenConnections == 0 && stats.MaxIdleClosed > 0
-}
-
-// poolerCheckOf returns the function with which the pool of postgres.Open or pgxstore reports a pooler, or nil.
-func poolerCheckOf(closer io.Closer) func() bool {
-	switch pool := closer.(type) {
-	case keptconn.Unhooked:
-		return pool.Pooled
-	case interface{ Pooled() bool }:
-		return pool.Pooled
-	}
-	return nil
 }
 
 // reconnectLimit enforces reconnectInterval. It is safe for concurrent use.

@@ -9,10 +9,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-var _ sagabatch.Provider = (*Store)(nil)
-
-// SagaBatches is for package saga; applications have no use for it.
-func (s *Store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
+func (s *Store) sagaBatches(outer storage.SagaStore) sagabatch.Store {
 	if outer != storage.SagaStore(s) {
 		return nil
 	}
@@ -27,11 +24,15 @@ type sagaBatches struct {
 	d dialect.SagaBatcher
 }
 
-func (b sagaBatches) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
+func (b sagaBatches) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey, ifLocked sagabatch.IfLocked) ([]byte, error) {
+	return b.s.lockSaga(ctx, tx, key, ifLocked)
+}
+
+func (b sagaBatches) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string, ifLocked sagabatch.IfLocked) (map[string][]byte, error) {
 	contents := make(map[string][]byte, len(ids))
 	return contents, b.s.inSagaTx(ctx, tx.Value(), func(ctx context.Context, tx dialect.Conn) error {
 		return dialect.Batches(ids, dialect.MaxRows, func(part []string) error {
-			return b.d.LockSagas(name, part, sagabatch.NoWait(ctx)).Each(ctx, tx, func(rows *sql.Rows) error {
+			return b.d.LockSagas(name, part, ifLocked == sagabatch.MayFail).Each(ctx, tx, func(rows *sql.Rows) error {
 				var id, content []byte
 				err := rows.Scan(&id, &content)
 				contents[string(id)] = content

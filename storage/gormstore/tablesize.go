@@ -5,25 +5,20 @@ import (
 	"database/sql"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// TableSize is the disk space of a table with its indexes.
-type TableSize struct {
-	Table string // with its prefix, unquoted
-	Bytes int64
-}
-
-// TableSizes returns the sizes of the store's tables that exist. They include free space that new rows will
+// tableSizes returns the sizes of the store's tables that exist. They include free space that new rows will
 // reuse. MySQL and MariaDB report estimates, which can be a day old. For SQLite it returns one entry
 // without a name for the whole database, because measuring a table would read all its pages.
-func (s *Store) TableSizes(ctx context.Context) (sizes []TableSize, err error) {
+func (s *Store) tableSizes(ctx context.Context) (sizes []builtin.TableSize, err error) {
 	if s.err != nil {
 		return nil, s.err
 	}
 	if err = s.ready(ctx); err == nil {
 		err = s.d.TableSizes(dialect.TableNames()).Each(ctx, s.reader, func(rows *sql.Rows) error {
-			var size TableSize
+			var size builtin.TableSize
 			err := rows.Scan(&size.Table, &size.Bytes)
 			if size.Table != "" {
 				size.Table = s.cfg.prefix() + size.Table

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/risk"
 )
 
 // minWireVersion is that of MongoDB 5.0, the first with snapshot reads outside a transaction.
@@ -33,9 +34,9 @@ func (s *Store) Check(ctx context.Context) error {
 }
 
 // Risks implements storage.Auditor.
-func (s *Store) Risks() []string {
+func (s *Store) Risks() []storage.Risk {
 	if risks := s.risks.Load(); risks != nil {
-		return *risks
+		return risk.Guarantees(*risks...)
 	}
 	return nil
 }

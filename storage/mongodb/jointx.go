@@ -6,8 +6,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 )
 
-// CarryTx returns a context with the session of tx, which Bind must accept. Bus.JoinTx calls it.
-func (s *Store) CarryTx(ctx context.Context, tx any) context.Context {
+// carryTx returns a context with the session of tx, which Bind must accept. Bus.JoinTx calls it.
+func (s *Store) carryTx(ctx context.Context, tx any) context.Context {
 	if tx == nil {
 		return mongo.NewSessionContext(ctx, nil)
 	}
@@ -21,8 +21,8 @@ func (s *Store) CarryTx(ctx context.Context, tx any) context.Context {
 	return ctx
 }
 
-// TxAborter returns a function after which tx cannot commit, or nil if Bind refuses tx. Bus.JoinTx calls it.
-func (s *Store) TxAborter(tx any) func(context.Context) {
+// txAborter returns a function after which tx cannot commit, or nil if Bind refuses tx. Bus.JoinTx calls it.
+func (s *Store) txAborter(tx any) func(context.Context) {
 	w, err := s.bind(tx)
 	if err != nil {
 		return nil

@@ -10,8 +10,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// SagaBatches is for package saga; applications have no use for it.
-func (s *Store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
+func (s *Store) sagaBatches(outer storage.SagaStore) sagabatch.Store {
 	if outer != storage.SagaStore(s) {
 		return nil
 	}
@@ -20,8 +19,12 @@ func (s *Store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
 
 type sagaBatches struct{ s *Store }
 
+func (b sagaBatches) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey, _ sagabatch.IfLocked) ([]byte, error) {
+	return b.s.LockSaga(ctx, tx, key)
+}
+
 // LockSagas cannot deadlock, because a write conflict fails at once.
-func (b sagaBatches) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
+func (b sagaBatches) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string, _ sagabatch.IfLocked) (map[string][]byte, error) {
 	keys := mapped(ids, func(id string) sagaID { return sagaIDOf(storage.SagaKey{Name: name, ID: id}) })
 	filter, contents := bson.M{"_id": bson.M{"$in": keys}}, make(map[string][]byte, len(ids))
 	return contents, b.s.inSagaTx(ctx, "lock sagas", tx.Value(), func(ctx context.Context) error {

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
+	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -163,7 +165,7 @@ func callsOnOtherTables(t *testing.T, s *gormstore.Store) map[string]func() erro
 		"PurgeSagas":        func() error { return errorOf(s.PurgeSagas(ctx, 5)) },
 		"LockSaga":          inTx(func(tx storage.Tx) error { return errorOf(s.LockSaga(ctx, tx, saga.SagaKey)) }),
 		"LockSagas": inTx(func(tx storage.Tx) error {
-			return errorOf(s.SagaBatches(s).LockSagas(ctx, tx, "order", []string{"1", "2"}))
+			return errorOf(builtin.SagaBatches(s).LockSagas(ctx, tx, "order", []string{"1", "2"}, sagabatch.Wait))
 		}),
 		"UpdateSaga": inTx(func(tx storage.Tx) error { return s.UpdateSaga(ctx, tx, saga) }),
 

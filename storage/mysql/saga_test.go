@@ -6,6 +6,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -42,20 +43,20 @@ func TestSagaBatchLocksOnlyItsRows(t *testing.T) {
 	t.Parallel()
 	for _, param := range []string{"interpolateParams=false", isolation(t, "SERIALIZABLE")} {
 		s := open(t, dsn(t, newDatabase(t, ""), param, "innodb_lock_wait_timeout=3600"))
-		batches, noWait := sagabatch.Of(s), sagabatch.ContextWithNoWait(t.Context())
+		batches := builtin.SagaBatches(s)
 		records, tx := storeSagas(t, s, "b", "d", "f", "e"), beginTx(t, s)
-		_, err := batches.LockSagas(noWait, tx, "order", []string{"b", "d", "f"})
+		_, err := batches.LockSagas(t.Context(), tx, "order", []string{"b", "d", "f"}, sagabatch.MayFail)
 		must(t, err)
 		for _, ids := range [][]string{{"d", "e"}, {"e", "f"}} {
 			other := beginTx(t, s)
-			if _, err := batches.LockSagas(noWait, other, "order", ids); err == nil {
+			if _, err := batches.LockSagas(t.Context(), other, "order", ids, sagabatch.MayFail); err == nil {
 				t.Errorf("%s: two transactions have locked one of %v", param, ids)
 			}
 			_ = other.Rollback()
 		}
 		must(t, batches.UpdateSagas(t.Context(), tx, records[:3]))
 		storeSagas(t, s, "a", "c", "g")
-		_, err = batches.LockSagas(noWait, beginTx(t, s), "order", []string{"a", "c", "e", "g"})
+		_, err = batches.LockSagas(t.Context(), beginTx(t, s), "order", []string{"a", "c", "e", "g"}, sagabatch.MayFail)
 		must(t, err)
 	}
 }
@@ -68,7 +69,7 @@ func TestSagaBatchLocksInOrder(t *testing.T) {
 	must(t, err)
 	locked := make(chan error, 1)
 	go func() {
-		_, err := sagabatch.Of(s).LockSagas(t.Context(), waiter, "order", []string{"a", "b", "c"})
+		_, err := builtin.SagaBatches(s).LockSagas(t.Context(), waiter, "order", []string{"a", "b", "c"}, sagabatch.Wait)
 		locked <- err
 	}()
 	isFree := func(id string) bool {
@@ -84,7 +85,7 @@ func TestSagaBatchAfterItsTransactionIsRefused(t *testing.T) {
 	s := newStore(t)
 	records, tx := storeSagas(t, s, "a", "b"), beginTx(t, s)
 	must(t, tx.Value().(*gorm.DB).Exec("ROLLBACK").Error)
-	err := sagabatch.Of(s).UpdateSagas(t.Context(), tx, records)
+	err := builtin.SagaBatches(s).UpdateSagas(t.Context(), tx, records)
 	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_sagas WHERE status = 'completed'"); err == nil || n > 0 {
 		t.Errorf("%d sagas were updated: %v", n, err)
 	}
@@ -101,8 +102,8 @@ func TestSagaBatchAboveThePacketSize(t *testing.T) {
 	for i := range records {
 		records[i].Content = bytes.Repeat([]byte{'\''}, 900<<10+i) // each byte takes two in the text
 	}
-	must(t, sagabatch.Of(s).UpdateSagas(t.Context(), tx, records))
-	contents, err := sagabatch.Of(s).LockSagas(t.Context(), tx, "order", ids)
+	must(t, builtin.SagaBatches(s).UpdateSagas(t.Context(), tx, records))
+	contents, err := builtin.SagaBatches(s).LockSagas(t.Context(), tx, "order", ids, sagabatch.Wait)
 	must(t, err)
 	for _, r := range records {
 		if !bytes.Equal(contents[r.ID], r.Content) {

@@ -21,6 +21,7 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/bridge/hidden"
 	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -59,11 +60,13 @@ func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
 	}
 	conn := d.cfg.ConnConfig
 	store.Closer = d
-	store.InTx = checked{}
-	store.Keeps = func() bool { return d.direct.Load() && conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement }
-	store.Unprepared = pgx.QueryExecModeCacheDescribe
+	opened := hidden.Of(&store)
+	opened.InTx = checked{}
+	opened.Pooled = d.pooled.Load
+	opened.Keeps = func() bool { return d.direct.Load() && conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement }
+	opened.Unprepared = pgx.QueryExecModeCacheDescribe
 	if conn.DescriptionCacheCapacity <= 0 {
-		store.Unprepared = pgx.QueryExecModeExec
+		opened.Unprepared = pgx.QueryExecModeExec
 	}
 	return gormstore.New(db, store)
 }
@@ -73,7 +76,7 @@ func unusable(err error, cfg gormstore.Config) *gormstore.Store {
 	return gormstore.New(&gorm.DB{Config: &gorm.Config{}, Statement: &gorm.Statement{}, Error: err}, cfg)
 }
 
-// checked is a gormstore.Config.InTx without work, because conn checks before every statement
+// checked is an opener.Settings.InTx without work, because conn checks before every statement
 // that the transaction is open.
 type checked struct{}
 

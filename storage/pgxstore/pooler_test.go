@@ -3,6 +3,7 @@ package pgxstore_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -70,7 +71,7 @@ func TestAHookBehindAPoolerIsARisk(t *testing.T) {
 		"only a pooler": {siteAt(t, behindPgBouncer(t, newDatabase(t))), false},
 		"only a hook":   {siteAt(t, newDatabase(t), hook), false},
 	} {
-		if risks := strings.Join(c.site.Risks(), "; "); strings.Contains(risks, "PrepareConn") != c.want {
+		if risks := fmt.Sprint(c.site.Risks()); strings.Contains(risks, "PrepareConn") != c.want {
 			t.Errorf("with %s, the risks are %q", name, risks)
 		}
 	}

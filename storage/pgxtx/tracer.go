@@ -6,6 +6,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/txend"
 )
 
 var (
@@ -38,6 +41,7 @@ type Tracer struct {
 // TraceQueryStart implements pgx.QueryTracer.
 func (t Tracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
 	before(conn, data.SQL)
+	txend.Offer(ctx, func() storage.EndNotifier { return endOf(conn) })
 	if t.Next != nil {
 		ctx = t.Next.TraceQueryStart(ctx, conn, data)
 	}

@@ -103,10 +103,9 @@ func (s *state) end(w *watch, committed bool) {
 	}
 }
 
-// EndOf returns the notifier for conn's current transaction, or nil if conn has no
-// transaction or no Tracer. It is for code that has no pgx.Tx, such as a tracer. Call
-// it from the goroutine that uses conn.
-func EndOf(conn *pgx.Conn) storage.EndNotifier {
+// endOf returns the notifier for conn's current transaction, or nil if conn has no
+// transaction or no Tracer. Call it from the goroutine that uses conn.
+func endOf(conn *pgx.Conn) storage.EndNotifier {
 	if s := conn.PgConn().TxStatus(); s == idle {
 		return nil
 	}

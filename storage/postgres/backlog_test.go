@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/capbus/gocap/internal/testkit/testenv"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
@@ -17,7 +16,7 @@ func TestALargeBacklogIsListedWithoutTheHistory(t *testing.T) {
 	testenv.Full(t)
 	dsn := newDatabase(t)
 	rec := &recorder{}
-	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	s := onPool(t, dsn, unprepared(), rec.trace)
 	must(t, s.Migrate(t.Context()))
 	conn, err := pgx.Connect(t.Context(), dsn)
 	must(t, err)

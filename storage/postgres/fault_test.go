@@ -116,7 +116,7 @@ func sabotaged(t *testing.T, do func(t *testing.T, dsn string) func(context.Cont
 	t.Helper()
 	dsn := newDatabase(t)
 	sab := &saboteur{}
-	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, func(c *pgx.ConnConfig) { c.Tracer = sab })
+	s := onPool(t, dsn, unprepared(), func(c *pgx.ConnConfig) { c.Tracer = sab })
 	must(t, s.Migrate(t.Context()))
 	sab.do = do(t, dsn)
 	hits := 0

@@ -39,7 +39,7 @@ func grown(t *testing.T) (*gormstore.Store, *pgx.Conn, []statement) {
 	t.Helper()
 	dsn := newDatabase(t)
 	rec := &recorder{}
-	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	s := onPool(t, dsn, unprepared(), rec.trace)
 	must(t, s.Migrate(t.Context()))
 	rec.taken()
 	many := slices.Repeat(sqltest.InboxQuery(1).Lanes, 256) // their estimated cost must not trigger JIT compilation
@@ -99,7 +99,7 @@ func TestNoStatementScansATable(t *testing.T) {
 func TestCachedPlansUseTheIndexOfATinyTable(t *testing.T) {
 	t.Parallel()
 	dsn, rec := newDatabase(t), &recorder{}
-	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	s := onPool(t, dsn, unprepared(), rec.trace)
 	must(t, s.Migrate(t.Context()))
 	must(t, s.MigrateSagas(t.Context()))
 	conn, err := pgx.Connect(t.Context(), dsn)
@@ -247,7 +247,7 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 	t.Parallel()
 	_, conn, _ := grown(t)
 	rec := &recorder{}
-	s := onPool(t, conn.Config().ConnString(), gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	s := onPool(t, conn.Config().ConnString(), unprepared(), rec.trace)
 	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
 		for _, version := range []string{"", "v1"} {
 			_, err := s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000})

@@ -6,10 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
@@ -47,7 +44,7 @@ func TestPollOfSmallRowsEqualsFetchByID(t *testing.T) {
 func TestOnlyTheFirstPollOfLargeRowsIsRepeated(t *testing.T) {
 	t.Parallel()
 	rec := &recorder{}
-	s := onPool(t, newDatabase(t), gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	s := onPool(t, newDatabase(t), unprepared(), rec.trace)
 	must(t, s.Migrate(t.Context()))
 	out := sqltest.Join(t, s, storage.Outbox)
 	must(t, s.DB().WithContext(t.Context()).Exec(rowsInEveryState, out.Number()).Error)

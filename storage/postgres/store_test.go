@@ -10,10 +10,17 @@ import (
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/bridge/hidden"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
+
+// unprepared returns a Config with which the store prepares none of its own statements.
+func unprepared() (cfg gormstore.Config) {
+	hidden.Of(&cfg).Unprepared = pgx.QueryExecModeExec
+	return cfg
+}
 
 // onPool makes a store on a pool as an application would open it.
 func onPool(tb testing.TB, dsn string, cfg gormstore.Config, change ...func(*pgx.ConnConfig)) *gormstore.Store {

@@ -9,7 +9,7 @@ import (
 	"io"
 
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
-	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/txend"
 )
 
 // driverConn is what database/sql finds in a connection of the driver. To pass
@@ -40,11 +40,11 @@ type conn struct {
 	stmtCache stmtCache
 
 	inTx   bool
-	opaque bool             // a statement of the transaction may have ended it without an error
-	doubt  error            // of a statement of the transaction, after which it may be over
-	ended  error            // the answer of a transaction that is over; nil while it is not
-	lent   bool             // Unwrap was called: what is done there is not seen
-	end    *gormstore.TxEnd // nil: there is no listener
+	opaque bool            // a statement of the transaction may have ended it without an error
+	doubt  error           // of a statement of the transaction, after which it may be over
+	ended  error           // the answer of a transaction that is over; nil while it is not
+	lent   bool            // Unwrap was called: what is done there is not seen
+	end    *txend.Notifier // nil: there is no listener
 }
 
 // Unwrap returns the connection of the driver, for what database/sql does not

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/txend"
 )
 
 // offerNotifier gives a publisher the notifier of the current transaction.
@@ -12,9 +12,9 @@ func (c *conn) offerNotifier(ctx context.Context) {
 	if !c.inTx {
 		return
 	}
-	gormstore.TellEnd(ctx, func() storage.EndNotifier {
+	txend.Offer(ctx, func() storage.EndNotifier {
 		if c.end == nil {
-			c.end = &gormstore.TxEnd{}
+			c.end = &txend.Notifier{}
 		}
 		return c.end
 	})

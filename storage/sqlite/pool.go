@@ -13,7 +13,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
-	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/opener"
 )
 
 // ErrBusy means that the single write connection was not free within
@@ -31,12 +31,10 @@ func (busyError) WriterBusy() {}
 func (busyError) Timeout() bool { return true }
 
 var (
-	_ gorm.ConnPool             = (*pool)(nil)
-	_ gorm.TxBeginner           = (*pool)(nil)
-	_ gorm.GetDBConnector       = (*pool)(nil)
-	_ gormstore.ReadPooler      = (*pool)(nil)
-	_ gormstore.Urgenter        = (*pool)(nil)
-	_ gormstore.StatementKeeper = (*pool)(nil)
+	_ gorm.ConnPool       = (*pool)(nil)
+	_ gorm.TxBeginner     = (*pool)(nil)
+	_ gorm.GetDBConnector = (*pool)(nil)
+	_ opener.SplitPool    = (*pool)(nil)
 )
 
 // pool is the gorm.ConnPool over a writing connection and some reading ones. The
@@ -52,10 +50,10 @@ type pool struct {
 	closeErr error
 }
 
-// ReadPool implements gormstore.ReadPooler.
+// ReadPool implements opener.SplitPool.
 func (p *pool) ReadPool() *sql.DB { return p.poll }
 
-// ReadsOn tells gormstore which pool has the read-only transactions.
+// ReadsOn implements opener.SplitPool.
 func (p *pool) ReadsOn(db *sql.DB) bool { return db == p.read }
 
 // Reserve implements ctxpool.Reserver.
@@ -66,10 +64,7 @@ func (p *pool) Reserve(ctx context.Context, query string) (ctxpool.Conn, error) 
 	return p.conn(ctx)
 }
 
-// KeepsStatements implements gormstore.StatementKeeper.
-func (p *pool) KeepsStatements() bool { return true }
-
-// Urgent implements gormstore.Urgenter.
+// Urgent implements opener.SplitPool.
 func (p *pool) Urgent(ctx context.Context) context.Context {
 	return context.WithValue(ctx, urgentKey{}, true)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/bridge/sagabatch"
 	"github.com/capbus/gocap/storage"
 )
@@ -71,6 +72,7 @@ func sagaRecords(e *env, s storage.SagaStore) {
 		return err == nil && e.sagas(s, storage.SagaQuery{Status: "running"}) == "c b a"
 	})
 	for want, q := range map[string]storage.SagaQuery{
+		"a": {SagaKey: storage.SagaKey{ID: "a"}, Confirmed: true},
 		"A": {SagaKey: storage.SagaKey{ID: "A"}}, "b": {DueBy: now}, "c": {DueBy: later.Due, Definition: "v2"},
 		"a A": {Status: "running", BeforeRun: "b"}, "": {Status: "completed"},
 	} {
@@ -117,7 +119,7 @@ func sagaLock(e *env, s storage.SagaStore) {
 
 // A bus would hide a failure of these calls, by running each message alone.
 func sagaBatches(e *env, s storage.SagaStore) {
-	batches := sagabatch.Of(s)
+	batches := builtin.SagaBatches(s)
 	if batches == nil {
 		return
 	}
@@ -139,7 +141,7 @@ func sagaBatches(e *env, s storage.SagaStore) {
 			return err
 		}
 		defer tx.Rollback()
-		contents, err := batches.LockSagas(ctx, tx, e.version, []string{"a", odd, "c", "missing"})
+		contents, err := batches.LockSagas(ctx, tx, e.version, []string{"a", odd, "c", "missing"}, sagabatch.Wait)
 		if err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -121,11 +122,11 @@ type repairableStore struct {
 	repaired atomic.Bool
 }
 
-func (s *repairableStore) Risks() []string {
+func (s *repairableStore) Risks() []storage.Risk {
 	if s.repaired.Load() {
 		return nil
 	}
-	return []string{"fsync is off"}
+	return []storage.Risk{{Text: "fsync is off"}}
 }
 
 func TestAWarningAboutTheDatabaseEndsWithItsCause(t *testing.T) {

@@ -151,16 +151,17 @@ func TestABroadcastsSuccessEndsItsExpiries(t *testing.T) {
 type storeWithRisks struct {
 	storage.Storage
 
-	risks []string
+	risks []storage.Risk
 }
 
-func (s storeWithRisks) Risks() []string         { return s.risks }
+func (s storeWithRisks) Risks() []storage.Risk   { return s.risks }
 func (s storeWithRisks) Unwrap() storage.Storage { return s.Storage }
 
 func TestOnlyTheDurabilityOfADatabaseIsAQuietSetting(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := testrig.Running(t, cap.Options{Storage: storeWithRisks{testrig.NewStore(), []string{"it can lose commits in a crash", "a role reaches other tenants"}}})
+		risks := []storage.Risk{{Kind: storage.RiskDurability, Text: "a crash undoes the last second"}, {Text: "a role reaches other tenants"}}
+		r := testrig.Running(t, cap.Options{Storage: storeWithRisks{testrig.NewStore(), risks}})
 		testrig.Elapse(time.Minute)
 		h, in := r.Health(t.Context()), descriptionOf(t, r)
 		if len(h.Notes) != 2 || len(h.Settings) != 1 || !testrig.AnyHas(h.Settings, "crash") || !slices.Equal(in.Notes, h.Notes) || !slices.Equal(in.Settings, h.Settings) {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
@@ -186,6 +187,14 @@ func StartPostgresWithLogin(tb testing.TB, user, password string) *testenv.Serve
 			'host all all 127.0.0.1/32 scram-sha-256', current_setting('hba_file')); END $$`, user, password))
 	Must(tb, server.Restart(tb.Context()))
 	return server
+}
+
+// Risks returns the texts of a storage's risks.
+func Risks(store storage.Auditor) (texts []string) {
+	for _, risk := range store.Risks() {
+		texts = append(texts, risk.Text)
+	}
+	return texts
 }
 
 // IsCrashWarning reports whether a note or a line of the log is about a database that does not wait

@@ -6,5 +6,8 @@ type Field[T any] struct{ value T }
 
 func (f *Field[T]) pointer() *T { return &f.value }
 
+// Owner is a pointer to a struct that embeds a Field.
+type Owner[T any] interface{ pointer() *T }
+
 // Of returns the value in the Field that owner embeds.
-func Of[T any](owner interface{ pointer() *T }) *T { return owner.pointer() }
+func Of[T any](owner Owner[T]) *T { return owner.pointer() }

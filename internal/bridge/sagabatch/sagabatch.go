@@ -11,46 +11,38 @@ import (
 // Writer is a transaction for Publish that needs no binding.
 type Writer struct{ storage.Writer }
 
-type noWaitKey struct{}
+// IfLocked says what a call does if another transaction has locked a saga.
+type IfLocked uint8
 
-// ContextWithNoWait lets LockSaga and LockSagas fail at once if a saga is locked. A storage does so if an
-// application's own transaction can lock sagas, and so could be aborted in a deadlock.
-func ContextWithNoWait(ctx context.Context) context.Context {
-	return context.WithValue(ctx, noWaitKey{}, true)
-}
+const (
+	// Wait waits for the lock.
+	Wait IfLocked = iota
+	// MayFail lets the call fail at once. A storage does so if an application's own transaction
+	// can lock sagas, and so could be aborted in a deadlock.
+	MayFail
+)
 
-// NoWait reports whether ctx derives from ContextWithNoWait.
-func NoWait(ctx context.Context) bool { return ctx.Value(noWaitKey{}) != nil }
-
-// Store has the plural forms of two methods of storage.SagaStore.
+// Store locks and updates the sagas of a shared transaction.
 type Store interface {
+	// LockSaga is that of storage.SagaStore, with the choice not to wait.
+	LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey, ifLocked IfLocked) ([]byte, error)
 	// LockSagas returns the contents of the records that exist, by id. The ids are sorted, and it
 	// waits for their locks in that order.
-	LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error)
+	LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string, ifLocked IfLocked) (map[string][]byte, error)
 	// UpdateSagas takes at least two records that tx has locked, with distinct keys.
 	UpdateSagas(ctx context.Context, tx storage.Tx, records []storage.SagaRecord) error
-}
-
-// Provider is optional on a storage.SagaStore.
-type Provider interface {
-	// SagaBatches returns nil if outer is not the provider itself. A wrapper inherits this method
-	// by embedding, but may change the contents that it stores.
-	SagaBatches(outer storage.SagaStore) Store
-}
-
-// Of returns the Store of s, or nil.
-func Of(s storage.SagaStore) Store {
-	if p, ok := s.(Provider); ok {
-		return p.SagaBatches(s)
-	}
-	return nil
 }
 
 // OneByOne is the Store of a storage in the same process, where a call for each saga costs little.
 type OneByOne struct{ Sagas storage.SagaStore }
 
+// LockSaga implements Store.
+func (o OneByOne) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey, _ IfLocked) ([]byte, error) {
+	return o.Sagas.LockSaga(ctx, tx, key)
+}
+
 // LockSagas implements Store.
-func (o OneByOne) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
+func (o OneByOne) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string, _ IfLocked) (map[string][]byte, error) {
 	contents := make(map[string][]byte, len(ids))
 	for _, id := range ids {
 		content, err := o.Sagas.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})

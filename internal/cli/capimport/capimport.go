@@ -12,6 +12,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
@@ -241,7 +242,7 @@ func (im *importer) insert(ctx context.Context, in storage.Instance, msgs []mess
 			return nil, err
 		}
 		err = im.asMember(ctx, in, func(member storage.Member) (err error) {
-			recs, err = im.To.Import(ctx, member, recs, outcomes)
+			recs, err = builtin.Of(im.To).Import(ctx, member, recs, outcomes)
 			return err
 		})
 	}

@@ -10,7 +10,7 @@ import (
 // AfterCommit implements handlercall.Attempt. A batch handler has no scope, and works for all its messages.
 func (a *attempt) AfterCommit(ctx context.Context) *handlercall.AfterCommit {
 	if s, ok := handlercall.From(ctx).(*scope); ok {
-		return &s.member.afterCommit
+		return &s.message.afterCommit
 	}
 	return &a.batch.afterCommit
 }
@@ -31,14 +31,14 @@ func (a *attempt) runAfterCommit(tasks ...*task) {
 	a.inbox.releaseSlot()
 	for _, t := range tasks {
 		t.afterBatch.Run()
-		t.member.afterCommit.Run()
+		t.message.afterCommit.Run()
 	}
 }
 
 // runAfterUnknownCommit is runAfterCommit for the messages that may have been committed despite an error.
 func (a *attempt) runAfterUnknownCommit() {
-	for i := range a.members[:a.started.Load()] {
-		if m := &a.members[i]; m.succeeded() {
+	for i := range a.messages[:a.started.Load()] {
+		if m := &a.messages[i]; m.succeeded() {
 			a.runAfterCommit(m.task)
 		}
 	}

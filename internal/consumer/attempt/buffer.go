@@ -26,7 +26,7 @@ func (b *bufferSlot) close() handlercall.Buffer {
 }
 
 func (s *scope) Buffer(create func(handlercall.Sharing) handlercall.Buffer) handlercall.Buffer {
-	a := s.member.attempt
+	a := s.message.attempt
 	b := &a.buffer
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *scope) endBuffering() error {
 	if s.handler {
 		return nil
 	}
-	a := s.member.attempt
+	a := s.message.attempt
 	if buffer := a.buffer.close(); buffer != nil {
 		return buffer.Seal(a.ctx)
 	}

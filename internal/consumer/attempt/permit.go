@@ -81,8 +81,8 @@ func (a *attempt) usePermit(ctx context.Context) error {
 // refuse defers all messages of the attempt, and returns the error to pass on.
 func (a *attempt) refuse() error {
 	a.refused.Store(true)
-	for i := range a.members {
-		a.members[i].deferred.Store(true)
+	for i := range a.messages {
+		a.messages[i].deferred.Store(true)
 	}
 	return errDeferred
 }

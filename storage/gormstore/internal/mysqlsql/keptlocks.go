@@ -5,7 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/capbus/gocap/internal/diag/risk"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/risk"
 )
 
 // lockLimitVariables decide when the server ends the transaction of a vanished client. MySQL has only the first.
@@ -13,7 +14,7 @@ const lockLimitVariables = "'wait_timeout', 'idle_transaction_timeout', 'idle_wr
 	" 'tcp_keepalive_time', 'tcp_keepalive_interval', 'tcp_keepalive_probes'"
 
 // keptLocksRisks reports a server that keeps the locks of a vanished client for too long.
-func keptLocksRisks(variables map[string]string, mariaDB bool) []string {
+func keptLocksRisks(variables map[string]string, mariaDB bool) []storage.Risk {
 	const linuxKeepaliveInterval, linuxKeepaliveProbes = 75, 9
 	value := func(name string) int64 {
 		n, _ := strconv.ParseInt(variables[name], 10, 64) // a variable that the server lacks counts as unset
@@ -32,7 +33,7 @@ func keptLocksRisks(variables map[string]string, mariaDB bool) []string {
 	}
 	const bounds = "below an hour but above the longest pause of any handler or request inside a transaction, because it ends healthy ones too"
 	if mariaDB {
-		return []string{"MariaDB " + risk.KeepsLocks + "; set idle_transaction_timeout in the DSN, " + bounds}
+		return []storage.Risk{risk.KeepsLocks("MariaDB", "; set idle_transaction_timeout in the DSN, "+bounds)}
 	}
-	return []string{"MySQL " + risk.KeepsLocks + "; set wait_timeout in the DSN, " + bounds + ", and keep the pool's SetConnMaxIdleTime below it"}
+	return []storage.Risk{risk.KeepsLocks("MySQL", "; set wait_timeout in the DSN, "+bounds+", and keep the pool's SetConnMaxIdleTime below it")}
 }

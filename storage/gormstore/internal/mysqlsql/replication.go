@@ -6,7 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/diag/risk"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/risk"
 )
 
 // replicationVariables are names for SHOW VARIABLES. With a pattern instead, MySQL would read all its variables.
@@ -22,23 +23,24 @@ type replication map[string]string
 
 func (r replication) isOn(name string) bool { return r[name] == "ON" || r[name] == "1" }
 
-func (r replication) risks() (risks []string) {
+func (r replication) risks() (risks []storage.Risk) {
 	if r.isOn("wsrep_on") && r.isOn("wsrep_auto_increment_control") {
-		risks = append(risks, "the server is a node of a Galera cluster, where messages with the same key can change order if instances use different nodes; "+
-			"send all connections to one node, and then turn wsrep_auto_increment_control off")
+		risks = append(risks, storage.Risk{Kind: storage.RiskGuarantee, Text: "the server is a node of a Galera cluster, where messages with the same key can change order if instances use different nodes; " +
+			"send all connections to one node, and then turn wsrep_auto_increment_control off"})
 	}
 	// MariaDB and older plugins of MySQL use the first name.
 	for _, prefix := range []string{"rpl_semi_sync_master_", "rpl_semi_sync_source_"} {
 		if !r.isOn(prefix + "enabled") {
 			continue
 		}
-		const opening = "semi-synchronous replication " + risk.LosesCommits + " of the primary, because "
+		const subject = "semi-synchronous replication"
 		if ms, err := strconv.ParseUint(r[prefix+"timeout"], 10, 32); err == nil && time.Duration(ms)*time.Millisecond < safeSemiSyncTimeout {
-			risks = append(risks, fmt.Sprintf("%sit turns asynchronous after %s without a replica's reply; set %stimeout to 4294967295",
-				opening, time.Duration(ms)*time.Millisecond, prefix))
+			risks = append(risks, risk.LosesCommits(subject, fmt.Sprintf(
+				"of the primary, because it turns asynchronous after %s without a replica's reply; set %stimeout to 4294967295",
+				time.Duration(ms)*time.Millisecond, prefix)))
 		}
 		if strings.EqualFold(r[prefix+"wait_point"], "AFTER_COMMIT") {
-			risks = append(risks, opening+"it shows them before a replica has them; set "+prefix+"wait_point to AFTER_SYNC")
+			risks = append(risks, risk.LosesCommits(subject, "of the primary, because it shows them before a replica has them; set "+prefix+"wait_point to AFTER_SYNC"))
 		}
 	}
 	return risks

@@ -3,6 +3,8 @@ package mysqlsql
 import (
 	"strings"
 	"testing"
+
+	"github.com/capbus/gocap/storage"
 )
 
 func TestRisksOfReplication(t *testing.T) {
@@ -21,7 +23,14 @@ func TestRisksOfReplication(t *testing.T) {
 		{replication{"wsrep_on": "ON", "wsrep_auto_increment_control": "ON"}, "Galera"},
 		{replication{"wsrep_on": "ON", "wsrep_auto_increment_control": "OFF"}, ""},
 	} {
-		if got := strings.Join(c.variables.risks(), "\n"); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		var got string
+		for _, risk := range c.variables.risks() {
+			got += risk.Text
+			if (risk.Kind == storage.RiskDurability) != strings.Contains(risk.Text, "semi-synchronous replication can lose commits in a crash of the primary, because it ") {
+				t.Errorf("%q has the kind %d", risk.Text, risk.Kind)
+			}
+		}
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%v: got %q, want %q", c.variables, got, c.want)
 		}
 		for name := range c.variables {

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/capbus/gocap/internal/diag/risk"
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/distsql"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -30,7 +31,7 @@ func explainCheckError(ctx context.Context, db dialect.RowQuerier, err error) er
 // citusRisks names the tables that an application's transaction writes, including those of trackers,
 // unless they have the manual's trigger and Citus manages the table from which it deletes.
 // The bits 28 of tgtype are INSERT, DELETE and UPDATE.
-func (d *postgres) citusRisks(ctx context.Context, db dialect.RowQuerier) ([]string, error) {
+func (d *postgres) citusRisks(ctx context.Context, db dialect.RowQuerier) ([]storage.Risk, error) {
 	t := d.Tables()
 	unprotected, err := dialect.ReadAll[string](ctx, db, dialect.SQL(`SELECT c.oid::regclass::text FROM pg_catalog.pg_class c`+
 		` WHERE (c.oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text))`+
@@ -44,5 +45,5 @@ func (d *postgres) citusRisks(ctx context.Context, db dialect.RowQuerier) ([]str
 	if len(unprotected) == 0 {
 		return nil, nil
 	}
-	return []string{risk.LacksTriggers + strings.Join(unprotected, ", ")}, nil
+	return []storage.Risk{{Kind: storage.RiskSchema, Text: distsql.LacksTriggers + strings.Join(unprotected, ", ")}}, nil
 }

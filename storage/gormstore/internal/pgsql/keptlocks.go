@@ -3,7 +3,8 @@ package pgsql
 import (
 	"time"
 
-	"github.com/capbus/gocap/internal/diag/risk"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/risk"
 )
 
 // lockLimitColumns selects the fields of lockLimits. transaction_timeout exists since PostgreSQL 17.
@@ -23,7 +24,7 @@ type lockLimits struct {
 }
 
 // risks takes a function that reports a pooler, or nil if one would not be detected.
-func (l lockLimits) risks(pooled func() bool) []string {
+func (l lockLimits) risks(pooled func() bool) []storage.Risk {
 	const remedy = "set idle_in_transaction_session_timeout on the role, below an hour but above the longest pause " +
 		"of any handler or request inside a transaction, because it ends healthy ones too"
 	hasPooler := pooled != nil && pooled()
@@ -32,14 +33,14 @@ func (l lockLimits) risks(pooled func() bool) []string {
 	case releasesInTime(l.timeoutSeconds):
 		return nil
 	case hasPooler:
-		return []string{"behind a pooler, PostgreSQL " + risk.KeepsLocks + ", unless the pooler has its own timeout or keepalives; " + remedy}
+		return []storage.Risk{risk.KeepsLocks("behind a pooler, PostgreSQL", ", unless the pooler has its own timeout or keepalives; "+remedy)}
 	case releasesInTime(l.keepaliveSeconds):
 		return nil
 	case isDirect && l.unixSocket: // the client cannot vanish without the server's machine
 		return nil
 	}
-	return []string{"PostgreSQL " + risk.KeepsLocks + "; without a pooler, set tcp_keepalives_idle=15, tcp_keepalives_interval=5 " +
-		"and tcp_keepalives_count=3; behind one, " + remedy}
+	return []storage.Risk{risk.KeepsLocks("PostgreSQL", "; without a pooler, set tcp_keepalives_idle=15, tcp_keepalives_interval=5 "+
+		"and tcp_keepalives_count=3; behind one, "+remedy)}
 }
 
 func releasesInTime(seconds float64) bool {

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 	"time"
 
-	"github.com/capbus/gocap/internal/diag/risk"
+	"github.com/capbus/gocap/storage"
 )
 
 // A snapshot is reported once it has both ages, if the tables of messages have many dead rows.
@@ -36,7 +36,7 @@ type snapshot struct {
 }
 
 // risks rounds the age down to a power of two times its threshold, so that the text seldom changes.
-func (s snapshot) risks() []string {
+func (s snapshot) risks() []storage.Risk {
 	var age string
 	switch elapsed := time.Duration(s.seconds) * time.Second; {
 	case s.txs >= oldSnapshotTxs && elapsed >= oldSnapshotTime:
@@ -46,8 +46,9 @@ func (s snapshot) risks() []string {
 	default:
 		return nil
 	}
-	return []string{fmt.Sprintf(risk.OldSnapshot+" keeps finished messages in the indexes, which slows polls: "+
-		"that of process %d is over %s old; end its transaction, or take backups from a standby", s.pid, age)}
+	text := fmt.Sprintf("an old snapshot keeps finished messages in the indexes, which slows polls: "+
+		"that of process %d is over %s old; end its transaction, or take backups from a standby", s.pid, age)
+	return []storage.Risk{{Kind: storage.RiskSlowness, Text: text}}
 }
 
 // powerOfTwo rounds a positive number down.

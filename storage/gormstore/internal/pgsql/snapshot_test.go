@@ -3,6 +3,8 @@ package pgsql
 import (
 	"strings"
 	"testing"
+
+	"github.com/capbus/gocap/storage"
 )
 
 func TestOldSnapshotIsNamedWithItsRoundedAge(t *testing.T) {
@@ -20,7 +22,11 @@ func TestOldSnapshotIsNamedWithItsRoundedAge(t *testing.T) {
 		{snapshot{pid: 7, txs: 49_999, seconds: -1}, ""},
 		{snapshot{pid: 7, txs: 250_000, seconds: -1}, "process 7 is over 200000 transactions old"},
 	} {
-		if got := strings.Join(c.risks(), ""); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		var got string
+		if risks := c.risks(); len(risks) > 0 && risks[0].Kind == storage.RiskSlowness {
+			got = risks[0].Text
+		}
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: got %q, want %q", c.snapshot, got, c.want)
 		}
 	}
