@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -18,9 +19,9 @@ func (s *site) putSaga(saga sagastate.Saga, call sagastate.Call) (page string) {
 	s.Helper()
 	saga.Name, saga.Run, saga.Steps = "checkout", cap.NewID(), []sagastate.Step{{Name: "stock", Calls: []sagastate.Call{call}}}
 	if saga.Status == "" {
-		saga.Status = saga.ActiveStatus()
+		saga.Status = sagastore.ActiveStatus(&saga)
 	}
-	record, err := saga.Record()
+	record, err := sagastore.Record(&saga)
 	must(s.T, err)
 	must(s.T, s.store.MigrateSagas(s.Context()))
 	tx, err := s.store.Begin(s.Context())
@@ -64,8 +65,8 @@ func TestASagaIsAborted(t *testing.T) {
 			must(s.T, err)
 			return errors.Join(f(ctx, tx), tx.Commit())
 		}
-		definition := sagastate.Definition{Identity: "v1-a", Abort: []sagastate.AbortRule{sagastate.AbortCompensates}}
-		must(s.T, sagastate.Store{SagaStore: s.store}.Register(s.Context(), inTx, "checkout", definition))
+		definition := sagastore.Definition{Identity: "v1-a", Abort: []sagastore.AbortRule{sagastore.AbortCompensates}}
+		must(s.T, sagastore.Store{SagaStore: s.store}.Register(s.Context(), inTx, "checkout", definition))
 		s.wantNone(s.open("POST", abort+"&reason=fraud", "badge compensating", "<dt>Aborted</dt><dd>fraud</dd>"), form)
 		s.get("audit?lang=zh", "中止 Saga", "fraud")
 

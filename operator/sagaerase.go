@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/metadata/sagamarker"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -60,7 +61,7 @@ func (s Services) EraseSaga(ctx context.Context, name, id string) (total Result,
 func (o *Operator) eraseRun(ctx context.Context, saga *sagastate.Saga) (Result, error) {
 	target := sagaTarget(saga.Name, saga.ID)
 	return o.audited(ctx, ActionEraseSaga, target, func(r *Result, _ func()) error {
-		changes := []sagaChange{func(ctx context.Context, store sagastate.Store, tx storage.Tx) error {
+		changes := []sagaChange{func(ctx context.Context, store sagastore.Store, tx storage.Tx) error {
 			return store.Change(ctx, tx, saga.Name, saga.ID, eraseState)
 		}}
 		for _, step := range saga.Steps {
@@ -105,7 +106,7 @@ func eraseState(s *sagastate.Saga) error {
 }
 
 func eraseMarker(key storage.SagaKey) sagaChange {
-	return func(ctx context.Context, store sagastate.Store, tx storage.Tx) error {
+	return func(ctx context.Context, store sagastore.Store, tx storage.Tx) error {
 		content, err := store.LockSaga(ctx, tx, key)
 		if err != nil {
 			return err

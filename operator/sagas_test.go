@@ -10,17 +10,18 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
 
-func (d *fixture) inSagaTx(t *testing.T, f func(sagastate.Store, storage.Tx) error) {
+func (d *fixture) inSagaTx(t *testing.T, f func(sagastore.Store, storage.Tx) error) {
 	t.Helper()
 	must(t, d.store.MigrateSagas(t.Context()))
 	tx, err := d.store.Begin(t.Context())
 	must(t, err)
-	must(t, f(sagastate.Store{SagaStore: d.store}, tx))
+	must(t, f(sagastore.Store{SagaStore: d.store}, tx))
 	must(t, tx.Commit())
 }
 
@@ -29,10 +30,10 @@ func (d *fixture) inSagaTx(t *testing.T, f func(sagastate.Store, storage.Tx) err
 func (d *fixture) putSaga(t *testing.T, s sagastate.Saga, call sagastate.Call) {
 	t.Helper()
 	s.Steps = []sagastate.Step{{Name: "stock", Calls: []sagastate.Call{call}}}
-	s.Run, s.Status = fmt.Sprintf("%s/%20s", s.Name, s.ID), s.ActiveStatus()
-	record, err := s.Record()
+	s.Run, s.Status = fmt.Sprintf("%s/%20s", s.Name, s.ID), sagastore.ActiveStatus(&s)
+	record, err := sagastore.Record(&s)
 	must(t, err)
-	d.inSagaTx(t, func(store sagastate.Store, tx storage.Tx) error {
+	d.inSagaTx(t, func(store sagastore.Store, tx storage.Tx) error {
 		_, err := store.InsertSaga(t.Context(), tx.Value(), record)
 		return err
 	})
@@ -121,22 +122,22 @@ func TestSagaCausesAreBounded(t *testing.T) {
 	}
 }
 
-func (d *fixture) register(t *testing.T, definitions ...sagastate.Definition) {
+func (d *fixture) register(t *testing.T, definitions ...sagastore.Definition) {
 	t.Helper()
 	inTx := func(ctx context.Context, f func(context.Context, storage.Tx) error) error {
-		d.inSagaTx(t, func(_ sagastate.Store, tx storage.Tx) error { return f(ctx, tx) }) //nolint:contextcheck // ctx is the test's
+		d.inSagaTx(t, func(_ sagastore.Store, tx storage.Tx) error { return f(ctx, tx) }) //nolint:contextcheck // ctx is the test's
 		return nil
 	}
 	for _, def := range definitions {
-		must(t, sagastate.Store{SagaStore: d.store}.Register(t.Context(), inTx, "checkout", def))
+		must(t, sagastore.Store{SagaStore: d.store}.Register(t.Context(), inTx, "checkout", def))
 	}
 }
 
 func TestAbortSaga(t *testing.T) {
 	t.Parallel()
 	d := newFixture(t)
-	d.register(t, sagastate.Definition{Identity: "v1-early", Abort: []sagastate.AbortRule{sagastate.AbortCompensates}},
-		sagastate.Definition{Identity: "v1-late", Abort: []sagastate.AbortRule{sagastate.AbortTooLate}})
+	d.register(t, sagastore.Definition{Identity: "v1-early", Abort: []sagastore.AbortRule{sagastore.AbortCompensates}},
+		sagastore.Definition{Identity: "v1-late", Abort: []sagastore.AbortRule{sagastore.AbortTooLate}})
 	for id, refusal := range map[string]error{"v1-early": nil, "v1-late": sagastate.ErrTooLate, "v1-unknown": sagastate.ErrUnknownDefinition} {
 		d.putSaga(t, sagastate.Saga{Name: "checkout", ID: id, Definition: id}, sagastate.Call{Op: sagastate.Action})
 		r, err := d.AbortSaga(t.Context(), "checkout", id, "fraud")
@@ -160,8 +161,8 @@ func TestAbortSaga(t *testing.T) {
 func TestSagaDefinitions(t *testing.T) {
 	t.Parallel()
 	d := newFixture(t)
-	d.register(t, sagastate.Definition{Identity: "v1-a", Fields: []string{"x"}}, sagastate.Definition{Identity: "v1-b", Fields: []string{"x", "y"}},
-		sagastate.Definition{Identity: "v1-c", Fields: []string{"z"}})
+	d.register(t, sagastore.Definition{Identity: "v1-a", Fields: []string{"x"}}, sagastore.Definition{Identity: "v1-b", Fields: []string{"x", "y"}},
+		sagastore.Definition{Identity: "v1-c", Fields: []string{"z"}})
 	for _, identity := range []string{"v1-a", "v1-c", "v2-d", "v3-e"} {
 		d.putSaga(t, sagastate.Saga{Name: "checkout", ID: identity, Definition: identity}, sagastate.Call{Op: sagastate.Action})
 	}

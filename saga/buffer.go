@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/bridge/sagabatch"
-	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -45,9 +45,9 @@ func (s session) buffered(ctx context.Context, tx storage.Tx) storage.Tx {
 }
 
 // storeFor returns the store through which a coordinator locks and updates sagas in tx.
-func (s session) storeFor(tx storage.Tx) sagastate.Store {
+func (s session) storeFor(tx storage.Tx) sagastore.Store {
 	if b, ok := tx.(*bufferedTx); ok {
-		return sagastate.Store{SagaStore: b}
+		return sagastore.Store{SagaStore: b}
 	}
 	return s.store
 }

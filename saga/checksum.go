@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 )
 
 // identity is sagastate.Saga.Definition. It covers what stored state depends on, so that
@@ -35,10 +35,10 @@ func (d Definition[D]) stepsText() string {
 }
 
 // describe returns what other processes need to know of the definition.
-func (d Definition[D]) describe() sagastate.Definition {
+func (d Definition[D]) describe() sagastore.Definition {
 	var s shaper
 	_, _ = s.shapeOf(reflect.TypeFor[D](), "", nil) // Validate reports the error
-	return sagastate.Definition{Identity: d.identity(), Steps: d.stepsText(), Fields: s.paths, Abort: d.abortRules()}
+	return sagastore.Definition{Identity: d.identity(), Steps: d.stepsText(), Fields: s.paths, Abort: d.abortRules()}
 }
 
 func dataShape[D any]() (string, error) { return new(shaper).shapeOf(reflect.TypeFor[D](), "", nil) }

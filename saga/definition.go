@@ -18,6 +18,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/transport"
 )
@@ -229,10 +230,10 @@ func (d Definition[D]) stepIndex(name string) int {
 }
 
 // abortRules returns what an abort does while each step's action is in flight.
-func (d Definition[D]) abortRules() []sagastate.AbortRule {
+func (d Definition[D]) abortRules() []sagastore.AbortRule {
 	// Once such a step has succeeded, undoing the others would leave the saga half done.
 	irreversible := func(s Step[D]) bool { return !s.Compensate.isSet() && !s.Action.awaits }
-	rules := make([]sagastate.AbortRule, len(d.Steps))
+	rules := make([]sagastore.AbortRule, len(d.Steps))
 	for i, s := range d.Steps {
 		end := i + 1 // of the step's parallel group
 		for end < len(d.Steps) && d.Steps[end].WithPrevious {
@@ -241,11 +242,11 @@ func (d Definition[D]) abortRules() []sagastate.AbortRule {
 		switch {
 		case d.forwardOnly(i), slices.ContainsFunc(d.Steps[:i], irreversible), end > i+1 && slices.ContainsFunc(d.Steps[i:end], irreversible),
 			s.WithPrevious && irreversible(s):
-			rules[i] = sagastate.AbortTooLate
+			rules[i] = sagastore.AbortTooLate
 		case irreversible(s):
-			rules[i] = sagastate.AbortCancels
+			rules[i] = sagastore.AbortCancels
 		default:
-			rules[i] = sagastate.AbortCompensates
+			rules[i] = sagastore.AbortCompensates
 		}
 	}
 	return rules

@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -107,7 +108,7 @@ func (t *transition[D]) record(ctx context.Context, bus *cap.Bus) (storage.SagaR
 			return storage.SagaRecord{}, err
 		}
 	}
-	return stored.Record()
+	return sagastore.Record(&stored)
 }
 
 // bodyOf returns the plaintext of an inbox row.

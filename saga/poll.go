@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/internal/message/tenant"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -160,5 +161,5 @@ func (d Definition[D]) hasRequest(s *sagastate.Saga) bool {
 // isAborted reports whether an abort has ended the wait for a step's action.
 func (d Definition[D]) isAborted(s *sagastate.Saga, i int) bool {
 	call := s.Steps[i].InFlight()
-	return s.Aborted != "" && call != nil && call.Op == sagastate.Action && !call.Stuck && d.abortRules()[i] != sagastate.AbortTooLate
+	return s.Aborted != "" && call != nil && call.Op == sagastate.Action && !call.Stuck && d.abortRules()[i] != sagastore.AbortTooLate
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -24,7 +25,7 @@ func (w *world) startWithBackup() *memstore.Store {
 	w.must(err)
 	var state sagastate.Saga
 	w.must(json.Unmarshal(rows[0], &state))
-	record, err := state.Record()
+	record, err := sagastore.Record(&state)
 	w.must(err)
 	backup := memstore.New(memstore.Config{})
 	tx, err := backup.Begin(w.Context())

@@ -9,6 +9,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -151,7 +152,7 @@ func TestSagasAreAborted(t *testing.T) {
 func (s service) putSaga(saga sagastate.Saga) {
 	s.t.Helper()
 	saga.Name, saga.Run, saga.Definition = "checkout", cap.NewID(), "v1-old"
-	record, err := saga.Record()
+	record, err := sagastore.Record(&saga)
 	harness.Must(s.t, err)
 	tx, err := s.store.Begin(s.t.Context())
 	harness.Must(s.t, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -45,7 +46,7 @@ func TestEncryptedBodiesNeedNoKey(t *testing.T) {
 		s.run(0, "search --scan-time 1h", "alice").has("Encrypted bodies that were not searched: 1.")
 		s.run(0, "search --scan-time 1h --json", "alice").has(`"encrypted":1`, "Encrypted bodies that were not searched: 1.")
 
-		record, err := (&sagastate.Saga{Name: "checkout", ID: "17", Run: id, Status: sagastate.Completed, Data: envelope.ToJSON(body)}).Record()
+		record, err := sagastore.Record(&sagastate.Saga{Name: "checkout", ID: "17", Run: id, Status: sagastate.Completed, Data: envelope.ToJSON(body)})
 		harness.Must(t, errors.Join(err, s.store.MigrateSagas(t.Context())))
 		harness.Must(t, s.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
 			_, err := s.store.InsertSaga(ctx, tx, record)

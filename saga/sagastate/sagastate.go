@@ -8,12 +8,16 @@ import (
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/capbus/gocap/storage"
 )
 
-// ErrNotFound means that a saga was never started, is not committed yet, or has expired.
-var ErrNotFound = errors.New("no such saga")
+var (
+	// ErrNotFound means that a saga was never started, is not committed yet, or has expired.
+	ErrNotFound = errors.New("no such saga")
+	// ErrTooLate is the refusal to abort a saga that can only go forward.
+	ErrTooLate = errors.New("the saga is past its point of no return or a step that cannot be undone, or all its actions have succeeded")
+	// ErrUnknownDefinition is the refusal to abort a saga whose steps are not stored.
+	ErrUnknownDefinition = errors.New("no coordinator of the saga's definition has started with a release that supports aborts")
+)
 
 // Status is the state of a saga as a whole.
 type Status string
@@ -184,33 +188,6 @@ func (s *Saga) Problem() string {
 func Version(definition string) string {
 	version, _, _ := strings.Cut(definition, "-")
 	return version
-}
-
-// ActiveStatus returns the status of a saga that has calls in flight.
-func (s *Saga) ActiveStatus() Status {
-	switch {
-	case s.Problem() != "":
-		return NeedsAttention
-	case s.Reason != "":
-		return Compensating
-	}
-	return Running
-}
-
-// Record encodes the saga for the storage.
-func (s *Saga) Record() (storage.SagaRecord, error) {
-	content, err := json.Marshal(s)
-	return storage.SagaRecord{
-		SagaKey: storage.SagaKey{Name: s.Name, ID: s.ID}, Run: s.Run, Definition: s.Definition, Status: string(s.Status), Content: content, Due: s.Due,
-	}, err
-}
-
-func decode(content []byte) (*Saga, error) {
-	s := new(Saga)
-	if err := json.Unmarshal(content, s); err != nil {
-		return nil, fmt.Errorf("the stored state of a saga is damaged: %w", err)
-	}
-	return s, nil
 }
 
 // ReplyTopic is the topic of the coordinator for a version, such as "v1".

@@ -88,7 +88,7 @@ func table() []row {
 		{pkg: "cap/internal/testrig", ours: []string{".", "cap", "operator", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
-		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "internal/metadata/sagamarker", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "internal/metadata/sagamarker", "internal/metadata/sagastore", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/*", ours: downFrom("message"), mods: []string{modText}},
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 
@@ -111,11 +111,11 @@ func table() []row {
 		{
 			pkg:      "dashboard",
 			ours:     helpers(".", "cap", "operator", "storage", "saga/sagastate"),
-			testOurs: []string{"transport", "subscribe", "storage/memstore", "transport/memqueue"},
+			testOurs: []string{"transport", "subscribe", "storage/memstore", "transport/memqueue", "internal/metadata/sagastore"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
 		},
 
-		{pkg: "saga/sagastate", ours: []string{"storage"}},
+		{pkg: "saga/sagastate"},
 		{
 			pkg:      "saga",
 			ours:     library("cap", "operator", "saga/sagastate"),

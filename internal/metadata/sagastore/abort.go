@@ -1,4 +1,4 @@
-package sagastate
+package sagastore
 
 import (
 	"context"
@@ -6,17 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
 
-var (
-	// ErrTooLate is the refusal to abort a saga that can only go forward.
-	ErrTooLate = errors.New("the saga is past its point of no return or a step that cannot be undone, or all its actions have succeeded")
-	// ErrUnknownDefinition is the refusal to abort a saga whose steps are not stored.
-	ErrUnknownDefinition = errors.New("no coordinator of the saga's definition has started with a release that supports aborts")
-
-	errUnchanged = errors.New("unchanged")
-)
+var errUnchanged = errors.New("unchanged")
 
 // AbortRule says what an abort does while a step's action is in flight.
 type AbortRule string
@@ -33,15 +27,15 @@ const (
 // Abort makes a saga compensate, unless it does so already. The decision is stored as a
 // reason and as expired deadlines.
 func (s Store) Abort(ctx context.Context, tx storage.Tx, name, id, reason string) error {
-	err := s.Change(ctx, tx, name, id, func(saga *Saga) error {
+	err := s.Change(ctx, tx, name, id, func(saga *sagastate.Saga) error {
 		if saga.Reason != "" {
 			return errUnchanged
 		}
-		known, err := s.lockDefinitions(ctx, tx, name, Version(saga.Definition))
+		known, err := s.lockDefinitions(ctx, tx, name, sagastate.Version(saga.Definition))
 		if err != nil {
 			return err
 		}
-		return saga.abort(known.Find(saga.Definition).Abort, storage.CleanError(reason))
+		return abort(saga, known.Find(saga.Definition).Abort, storage.CleanError(reason))
 	})
 	if errors.Is(err, errUnchanged) {
 		return nil
@@ -49,21 +43,22 @@ func (s Store) Abort(ctx context.Context, tx storage.Tx, name, id, reason string
 	return err
 }
 
-func (s *Saga) abort(rules []AbortRule, reason string) error {
-	now, err := time.Now().UTC(), ErrTooLate
+func abort(s *sagastate.Saga, rules []AbortRule, reason string) error {
+	now := time.Now().UTC()
+	err := sagastate.ErrTooLate
 	for i, step := range s.Steps {
 		call := step.InFlight()
 		switch {
-		case call == nil || call.Op == Confirm:
+		case call == nil || call.Op == sagastate.Confirm:
 			continue
 		case len(rules) != len(s.Steps):
-			return ErrUnknownDefinition
+			return sagastate.ErrUnknownDefinition
 		case rules[i] == AbortCompensates:
-			s.Reason = fmt.Sprint(Aborted, ": ", reason)
-		case rules[i] != AbortCancels || call.HasRun() || call.Op == Action && call.Repair == Resolve:
-			return ErrTooLate
+			s.Reason = fmt.Sprint(sagastate.Aborted, ": ", reason)
+		case rules[i] != AbortCancels || call.HasRun() || call.Op == sagastate.Action && call.Repair == sagastate.Resolve:
+			return sagastate.ErrTooLate
 		}
-		if call.Op == Action && call.Repair != Resolve {
+		if call.Op == sagastate.Action && call.Repair != sagastate.Resolve {
 			call.Ran = call.HasRun()
 			call.Stuck = false
 			call.Repair = ""

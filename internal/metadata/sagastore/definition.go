@@ -1,4 +1,4 @@
-package sagastate
+package sagastore
 
 import (
 	"context"
@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
 
 // Definition is what a coordinator stores of its definition, for processes that lack it.
 type Definition struct {
-	Identity string      `json:"identity"` // Saga.Definition
+	Identity string      `json:"identity"` // sagastate.Saga.Definition
 	Steps    string      `json:"steps"`    // their names, topics and options
 	Fields   []string    `json:"fields"`   // the path and kind of each value in the data
 	Abort    []AbortRule `json:"abort"`    // by step
@@ -72,7 +73,7 @@ func (s Store) lockDefinitions(ctx context.Context, tx storage.Tx, name, version
 // Register stores d as the definition of its version that has started last. inTx runs a
 // function in a transaction of its own.
 func (s Store) Register(ctx context.Context, inTx func(context.Context, func(context.Context, storage.Tx) error) error, name string, d Definition) error {
-	record := storage.SagaRecord{SagaKey: definitionsKey(name, Version(d.Identity)), Content: []byte("[]")}
+	record := storage.SagaRecord{SagaKey: definitionsKey(name, sagastate.Version(d.Identity)), Content: []byte("[]")}
 	// On MySQL, two transactions that find the key and then lock it would deadlock.
 	err := inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
 		_, err := s.InsertSaga(ctx, tx.Value(), record)
@@ -82,7 +83,7 @@ func (s Store) Register(ctx context.Context, inTx func(context.Context, func(con
 		return err
 	}
 	return inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
-		all, err := s.lockDefinitions(ctx, tx, name, Version(d.Identity))
+		all, err := s.lockDefinitions(ctx, tx, name, sagastate.Version(d.Identity))
 		if err != nil {
 			return err
 		}
