@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/hidden"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -90,14 +91,14 @@ func TestAddTakesAllOrNone(t *testing.T) {
 	if err := reg.Add(subscribe.To("a", nothing), subscribe.To("a", nothing)); err == nil {
 		t.Fatal("Add with a duplicate: no error")
 	}
-	subs, release, err := reg.Use()
+	subs, release, err := hidden.Of(reg).Use(reg)
 	if err != nil || len(subs) != 0 {
 		t.Errorf("Use: %v, %v, want no subscription", subs, err)
 	}
 	if err := reg.Add(subscribe.To("a", nothing)); !errors.Is(err, subscribe.ErrRegistryInUse) {
 		t.Errorf("Add while in use: %v, want ErrRegistryInUse", err)
 	}
-	if _, _, err := reg.Use(); !errors.Is(err, subscribe.ErrRegistryInUse) {
+	if _, _, err := hidden.Of(reg).Use(reg); !errors.Is(err, subscribe.ErrRegistryInUse) {
 		t.Errorf("Use while in use: %v, want ErrRegistryInUse", err)
 	}
 	release()
@@ -160,7 +161,7 @@ func TestARegistryIsSafeForConcurrentUse(t *testing.T) {
 			if err := reg.Add(subscribe.To(fmt.Sprint("t", i), nothing)); err != nil && !errors.Is(err, subscribe.ErrRegistryInUse) {
 				t.Error(err)
 			}
-			if _, release, err := reg.Use(); err == nil {
+			if _, release, err := hidden.Of(reg).Use(reg); err == nil {
 				release()
 			}
 		})

@@ -1,0 +1,43 @@
+package subscribe
+
+import (
+	"github.com/capbus/gocap/internal/bridge/extension"
+	"github.com/capbus/gocap/internal/bridge/hidden"
+	"github.com/capbus/gocap/internal/consumer"
+)
+
+// libraryAccess is what the library's other packages get from hidden.Of. It has no state, so any Registry gives the same.
+type libraryAccess struct{}
+
+type libraryAccessField = hidden.Field[libraryAccess] //nolint:unused // hidden.Of uses it
+
+// Use returns the subscriptions of r, and locks it until release is called. It returns ErrRegistryInUse if r is locked.
+func (libraryAccess) Use(r *Registry) (subs []Subscription, release func(), err error) {
+	return r.use()
+}
+
+// Compile sets the routes and the hooks of cfg, or returns an error that names every invalid subscription.
+func (libraryAccess) Compile(cfg *consumer.Config, subs []Subscription, middleware []Middleware, trace *Trace) (err error) {
+	cfg.Trace = trace.internal()
+	cfg.Routes, err = (&routeBuilder{cfg, middleware}).routes(subs)
+	return err
+}
+
+// ValidateOrders returns the conflicts between subscriptions that share an order.
+func (libraryAccess) ValidateOrders(subs []Subscription) error { return validateOrders(subs) }
+
+// Extend lets packages saga and capshard run their background work with the bus.
+func (libraryAccess) Extend(extensions ...extension.Extension) Option {
+	return func(s *Subscription) {
+		s.check(s.retry == nil, "BrokerRetry: sagas need the inbox transaction")
+		s.extensions = extensions
+	}
+}
+
+// TraitsOf describes a subscription to package capshard.
+func (libraryAccess) TraitsOf(s Subscription) extension.Traits {
+	return extension.Traits{
+		Group: s.group, Topic: s.topic, Ordered: s.ordered, Sequential: s.order.sequential, BrokerRetry: s.retry != nil,
+		Saga: len(s.extensions) > 0, Fanout: s.groupSuffix() != "", Unordered: s.unordered,
+	}
+}
