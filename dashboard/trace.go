@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/internal/message/wire"
 )
 
 const traceIDPlaceholder = "{trace_id}"
@@ -22,7 +22,7 @@ type trace struct{ ID, URL string }
 
 // Trace returns the trace that a header traceparent names, or nil.
 func (v view[T]) Trace(traceparent string) *trace {
-	if id := operator.TraceID(traceparent); id != "" {
+	if id := wire.TraceID(traceparent); id != "" {
 		return &trace{id, strings.ReplaceAll(v.traceURL, traceIDPlaceholder, id)}
 	}
 	return nil

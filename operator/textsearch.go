@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"maps"
 	"net/url"
@@ -204,7 +203,7 @@ func (q Search) scans(box Box, encrypted *int) []scan {
 	}
 	// Each message matches in at most one of the following scans, so that no later page repeats it.
 	header := storage.Page{Limit: candidatesPerPage, Content: true, HeaderPart: string(wire.Value(q.Text))}
-	if isTraceID(q.Text) {
+	if wire.IsTraceID(q.Text) {
 		header.HeaderPart = q.Text
 	}
 	body, pattern := storage.Page{Limit: candidatesPerPage, Content: true}, textmatch.Compile(q.Text)
@@ -251,17 +250,4 @@ func (q Search) matchesHeaderInOtherCase(m *Message) bool {
 }
 
 // TraceID returns the trace id in the header traceparent, if there is a valid one.
-func (m *Message) TraceID() string { return TraceID(m.Headers["traceparent"]) }
-
-// TraceID returns the trace id in the value of a header traceparent, or "".
-func TraceID(traceparent string) string {
-	if parts := strings.Split(traceparent, "-"); len(parts) >= 4 && isTraceID(parts[1]) {
-		return parts[1]
-	}
-	return ""
-}
-
-func isTraceID(text string) bool {
-	id, err := hex.DecodeString(text)
-	return err == nil && len(id) == 16
-}
+func (m *Message) TraceID() string { return wire.TraceID(m.Headers["traceparent"]) }
