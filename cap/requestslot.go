@@ -71,6 +71,6 @@ func (b *Bus) hasSlot(ctx context.Context, slots *txlimit.Slots) bool {
 	if attempt == nil || !attempt.HasSlot() {
 		return false
 	}
-	owner := BusFromContext(ctx) // it is nil under a subscribe.Consumer without a bus
-	return owner == nil || txlimit.SamePool(b.opts.Storage, owner.opts.Storage)
+	owner := BusFromContext(ctx) // the context of an attempt always has one
+	return txlimit.SamePool(b.opts.Storage, owner.opts.Storage)
 }

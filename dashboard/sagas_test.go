@@ -58,7 +58,7 @@ func TestASagaIsAborted(t *testing.T) {
 		abort := s.find(s.get(target, `name="reason" required`), form)
 		s.wantReadOnly(target, abort+"&reason=fraud")
 		s.wantStatus(s.do("ops", "POST", abort), http.StatusBadRequest, "no reason")
-		s.open("POST", abort+"&reason=fraud", "badge refused", "a release that supports aborts")
+		s.open("POST", abort+"&reason=fraud", "badge refused", "start a coordinator that has it")
 
 		inTx := func(ctx context.Context, f func(context.Context, storage.Tx) error) error {
 			tx, err := s.store.Begin(ctx)

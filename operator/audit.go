@@ -87,7 +87,7 @@ func (o *Operator) AuditEntry(ctx context.Context, id string) (e AuditEntry, fou
 }
 
 // audited runs a change and records it. A long change calls checkpoint between batches.
-// A storage without metadata still allows changes; any other failure to write the first
+// Changes are allowed without the metadata table; any other failure to write the first
 // record prevents the change.
 func (o *Operator) audited(ctx context.Context, a Action, target string, change func(r *Result, checkpoint func()) error) (Result, error) {
 	now := time.Now().UTC()

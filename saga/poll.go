@@ -115,7 +115,7 @@ func (u unreadReplies) mayConcern(id, tenantName string) bool {
 }
 
 // unread returns the sagas that have a reply or a signal in the inbox. A probe can
-// pass one that is being retried, or that a paused or an older instance has received.
+// pass one that is being retried, or that was received by a paused instance or by one without the coordinator.
 func (d *driver[D]) unread(ctx context.Context, replies extension.Subscription) (unreadReplies, error) {
 	found := unreadReplies{map[string]bool{}, map[string]bool{}}
 	pending := storage.Filter{

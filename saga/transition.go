@@ -64,7 +64,7 @@ func (t *transition[D]) reply(i int, r reply) bool {
 	case r.Retries != call.Retries:
 		return false // an earlier command has failed, and the latest can still run
 	default:
-		// Participants of 0.2.0 say only in the reason that the command may have run.
+		// A stored reply of format 2 says only in the reason that the command may have run.
 		// A step that calls another system may have had its effect there.
 		call.Halted = r.Outcome == sagastate.Failed && !r.MayHaveRun && !strings.Contains(reason, mayHaveRun) &&
 			!call.HasRun() && !t.def.Steps[i].AlwaysCompensate

@@ -16,7 +16,7 @@ var (
 	// ErrTooLate is the refusal to abort a saga that can only go forward.
 	ErrTooLate = errors.New("the saga is past its point of no return or a step that cannot be undone, or all its actions have succeeded")
 	// ErrUnknownDefinition is the refusal to abort a saga whose steps are not stored.
-	ErrUnknownDefinition = errors.New("no coordinator of the saga's definition has started with a release that supports aborts")
+	ErrUnknownDefinition = errors.New("the saga's definition is not stored; start a coordinator that has it")
 )
 
 // Status is the state of a saga as a whole.
