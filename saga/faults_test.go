@@ -320,8 +320,7 @@ func TestPostponedCallbackRepeatsNoFailureReply(t *testing.T) {
 	var callbacks atomic.Int64
 	inWorld(t, definition{Name: "order", Steps: []step{undoable("a"), undoable("b")}}, func(w *world) {
 		published := func() int {
-			op, _ := storage.As[storage.Operator](w.other.Options().Storage)
-			listing, err := op.List(w.Context(), storage.Filter{Box: storage.Outbox}, storage.Page{Limit: storage.MaxPage})
+			listing, err := w.other.Options().Storage.List(w.Context(), storage.Filter{Box: storage.Outbox}, storage.Page{Limit: storage.MaxPage})
 			w.must(err)
 			return len(listing.Rows)
 		}

@@ -108,8 +108,7 @@ func (s *service) want(after time.Duration, handled ...string) {
 
 func (s *service) homeRows(states ...storage.State) storage.Listing {
 	s.t.Helper()
-	op, _ := storage.As[storage.Operator](s.cfg.Options.Storage)
-	found, err := op.List(s.t.Context(), storage.Filter{Box: storage.Inbox, States: states}, storage.Page{Limit: 100, Content: true})
+	found, err := s.cfg.Options.Storage.List(s.t.Context(), storage.Filter{Box: storage.Inbox, States: states}, storage.Page{Limit: 100, Content: true})
 	must(s.t, err)
 	return found
 }

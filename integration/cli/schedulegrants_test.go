@@ -15,7 +15,6 @@ import (
 	"github.com/capbus/gocap/internal/cli"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
-	"github.com/capbus/gocap/storage"
 )
 
 const (
@@ -169,11 +168,10 @@ func useTimersAndSchedules(t *testing.T, kind string, user, publisher shell) {
 	handled.Wait(t, 3)
 	harness.WaitStoreIdle(t, store)
 	handled.Exactly(t, []string{"publisher", "run", "service"})
-	table, _ := storage.As[storage.ScheduleStore](store)
 	testwait.Eventually(t, "an expired name is deleted", func() bool {
 		_, err := service.CancelTimer(t.Context(), cap.NoTx, "other")
 		harness.Must(t, err)
-		purged, err := table.PurgeSchedules(t.Context(), 10)
+		purged, err := store.PurgeSchedules(t.Context(), 10)
 		harness.Must(t, err)
 		return purged > 0
 	})

@@ -28,11 +28,10 @@ func TestCutOffInstancePublishesArchivedDowntimes(t *testing.T) {
 			cutOff             atomic.Bool
 			j                  harness.Journal
 		)
-		table, _ := storage.As[storage.ScheduleStore](store)
 		began, queue := time.Now().Truncate(time.Hour), memqueue.New(memqueue.Config{})
 		read := func(ctx context.Context) ([]storage.ScheduleRecord, time.Time, error) {
 			now := began.Add(time.Duration(hour.Load())*time.Hour + time.Minute)
-			records, _, err := table.Schedules(ctx)
+			records, _, err := store.Schedules(ctx)
 			return records, now, err
 		}
 		hourly := func(o *cap.Options) {
@@ -48,7 +47,7 @@ func TestCutOffInstancePublishesArchivedDowntimes(t *testing.T) {
 			},
 			ArchivedSchedule: func(ctx context.Context, name string) ([]byte, error) {
 				archiveReads.Add(1)
-				return table.ArchivedSchedule(ctx, name)
+				return store.ArchivedSchedule(ctx, name)
 			},
 		}), queue, harness.WithSubscriptions(harness.Subscribe("job", func(ctx context.Context, _ struct{}) error {
 			at, _ := cap.ScheduledTime(ctx)
@@ -66,10 +65,10 @@ func TestCutOffInstancePublishesArchivedDowntimes(t *testing.T) {
 		cutOff.Store(true)
 		for range downtimes {
 			hour.Add(2)
-			earlier, err := table.LiveOwners(t.Context())
+			earlier, err := store.LiveOwners(t.Context())
 			harness.Must(t, err)
 			other := harness.StartBus(t, faultstore.Wrap(store, faultstore.Hooks{Schedules: read, LiveOwners: func(ctx context.Context) ([]int64, error) {
-				live, err := table.LiveOwners(ctx)
+				live, err := store.LiveOwners(ctx)
 				return slices.DeleteFunc(live, func(owner int64) bool { return slices.Contains(earlier, owner) }), err
 			}}), queue, hourly, func(o *cap.Options) { o.SkipMigrations = true })
 			testwait.Eventually(t, "the missed occurrence is published", advanced)

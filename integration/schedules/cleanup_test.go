@@ -16,7 +16,6 @@ import (
 func TestCleanupOfANameDuringATransactionIsARetryableConflict(t *testing.T) {
 	t.Parallel()
 	store := harness.OpenAnyStore(t, harness.MongoDB, harness.NewDSN(t, harness.MongoDB), 4)
-	table, _ := storage.As[storage.ScheduleStore](store)
 	bus := harness.NewBus(t, store, nil, func(o *cap.Options) { o.Timers = true })
 	harness.Must(t, bus.Migrate(t.Context()))
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "due", cap.WithTimer("cart")))
@@ -24,7 +23,7 @@ func TestCleanupOfANameDuringATransactionIsARetryableConflict(t *testing.T) {
 		return bus.Publish(ctx, tx, "t", "later", cap.WithTimer("cart"), cap.WithDelay(time.Hour))
 	}
 	purge := func() bool {
-		n, err := table.PurgeSchedules(t.Context(), 1)
+		n, err := store.PurgeSchedules(t.Context(), 1)
 		harness.Must(t, err)
 		return n == 1
 	}
