@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/internal/message/tenant"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -114,7 +115,7 @@ func (u unreadReplies) mayConcern(id, tenantName string) bool {
 }
 
 // unread returns the sagas that have a reply or a signal in the inbox. A probe can
-// pass one that is being retried, or that a paused or an older instance has received.
+// pass one that is being retried, or that was received by a paused instance or by one without the coordinator.
 func (d *driver[D]) unread(ctx context.Context, replies extension.Subscription) (unreadReplies, error) {
 	found := unreadReplies{map[string]bool{}, map[string]bool{}}
 	pending := storage.Filter{
@@ -160,5 +161,5 @@ func (d Definition[D]) hasRequest(s *sagastate.Saga) bool {
 // isAborted reports whether an abort has ended the wait for a step's action.
 func (d Definition[D]) isAborted(s *sagastate.Saga, i int) bool {
 	call := s.Steps[i].InFlight()
-	return s.Aborted != "" && call != nil && call.Op == sagastate.Action && !call.Stuck && d.abortRules()[i] != sagastate.AbortTooLate
+	return s.Aborted != "" && call != nil && call.Op == sagastate.Action && !call.Stuck && d.abortRules()[i] != sagastore.AbortTooLate
 }
