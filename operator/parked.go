@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -77,7 +76,7 @@ func (o *Operator) RetryParked(ctx context.Context, group, messageID string) (Re
 
 // RetryAllParked is RetryParked for the messages that are parked when it begins, so one that fails
 // again is not retried twice. After an error no message is lost, but some may be both returned and
-// still parked. It fails with errors.ErrUnsupported if the transport has no transport.BulkParking.
+// still parked.
 func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Result, error) {
 	if err := o.checkParkedGroup(group); err != nil {
 		return Result{}, err
@@ -88,11 +87,7 @@ func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Re
 	if b.Through != "" {
 		return Result{}, fmt.Errorf("operator: %s: %w: parked messages have no position for Bulk.Through; use Bulk.Most", ActionUnpark, ErrInvalid)
 	}
-	parking, ok := o.cfg.Parking.(transport.BulkParking)
-	if !ok {
-		return Result{}, fmt.Errorf("operator: %s: %w by the transport; retry the messages one by one", ActionUnpark, errors.ErrUnsupported)
-	}
-	most, err := parking.CountParked(ctx, group)
+	most, err := o.cfg.Parking.CountParked(ctx, group)
 	if err != nil {
 		return Result{}, fmt.Errorf("operator: parked messages of %s: %w", group, err)
 	}
@@ -111,6 +106,6 @@ func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Re
 			}
 		}
 		returned(0)
-		return parking.RetryAllParked(ctx, group, most, returned)
+		return o.cfg.Parking.RetryAllParked(ctx, group, most, returned)
 	})
 }

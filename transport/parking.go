@@ -10,10 +10,6 @@ type Parking interface {
 	ListParked(ctx context.Context, group string, limit int) (msgs []ParkedMessage, total int, err error)
 	// RetryParked returns the message with an id to its group, with all its attempts.
 	RetryParked(ctx context.Context, group, id string) (found bool, err error)
-}
-
-// BulkParking is optional on a Transport with Parking.
-type BulkParking interface {
 	// CountParked returns the number of parked messages, without reading them.
 	CountParked(ctx context.Context, group string) (int, error)
 	// RetryAllParked returns the first parked messages to their group, at most the given number,

@@ -26,7 +26,7 @@ type queueMeter struct {
 	consumer *consumer.Consumer
 	log      *ratelog.Logger
 	backlog  transport.BacklogCounter // may be nil
-	parking  transport.BulkParking    // may be nil
+	parking  transport.Parking        // may be nil
 	wake     chan struct{}
 
 	mu     sync.Mutex
@@ -39,7 +39,7 @@ type queueMeter struct {
 func newQueueMeter(t transport.Transport, c *consumer.Consumer, log *ratelog.Logger) *queueMeter {
 	m := &queueMeter{consumer: c, log: log, wake: make(chan struct{}, 1), depths: map[string]operator.QueueDepth{}}
 	m.backlog, _ = transport.As[transport.BacklogCounter](t)
-	m.parking, _ = transport.As[transport.BulkParking](t)
+	m.parking, _ = transport.As[transport.Parking](t)
 	c.OnParked(m.recount)
 	return m
 }

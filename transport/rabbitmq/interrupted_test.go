@@ -61,7 +61,7 @@ func TestEveryInterruptedDeliveryIsRedelivered(t *testing.T) {
 		sendOne(t, tr)
 		for interruptions := range 5 {
 			c := receive(t, tr, src)
-			if got := c.nextTry(1).(transport.Redelivery).Redelivered(); got != (interruptions > 0) {
+			if got := c.nextTry(1).Redelivered(); got != (interruptions > 0) {
 				t.Errorf("%v: after %d interruptions, Redelivered is %t", kind, interruptions, got)
 			}
 			c.stop()

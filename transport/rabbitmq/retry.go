@@ -52,7 +52,7 @@ type retried struct {
 
 func (d *retried) Attempt() int { return d.attempt }
 
-// Redelivered implements transport.Redelivery.
+// Redelivered implements transport.Retrier.
 func (d *retried) Redelivered() bool {
 	return d.raw.Redelivered || text(d.raw.Headers[headerRequeued]) == d.r.queue
 }

@@ -6,11 +6,7 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
-
-	"github.com/capbus/gocap/transport"
 )
-
-var _ transport.BulkParking = (*Transport)(nil)
 
 // The limits of one batch of RetryAllParked.
 const (
@@ -21,7 +17,7 @@ const (
 	unparkBytes    = 8 << 20
 )
 
-// RetryAllParked implements transport.BulkParking. A message is acknowledged only after its copy
+// RetryAllParked implements transport.Parking. A message is acknowledged only after its copy
 // is confirmed. Requeueing counts towards a delivery limit, so a batch that has begun is completed
 // after ctx has ended, and the first batches are small in case the group's queue refuses them.
 func (t *Transport) RetryAllParked(ctx context.Context, group string, most int, returned func(n int)) error {

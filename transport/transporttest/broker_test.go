@@ -371,6 +371,9 @@ type bretrier struct {
 
 func (d *bretrier) Attempt() int { return d.attempt }
 
+// Redelivered may always be true, and this broker does not keep track.
+func (*bretrier) Redelivered() bool { return true }
+
 func (d *bretrier) Fail(context.Context, error) (bool, error) {
 	b, q := d.r.b, d.r.q
 	b.mu.Lock()

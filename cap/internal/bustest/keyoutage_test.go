@@ -142,6 +142,7 @@ func (q parkingQueue) Receive(ctx context.Context, src transport.Source, deliver
 type parkingDelivery struct{ transport.Delivery }
 
 func (parkingDelivery) Attempt() int                                { return 1 }
+func (parkingDelivery) Redelivered() bool                           { return false }
 func (d parkingDelivery) Fail(context.Context, error) (bool, error) { return true, d.Ack() }
 func (d parkingDelivery) Park(context.Context, error) error         { return d.Ack() }
 
