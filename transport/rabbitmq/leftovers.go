@@ -9,7 +9,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/capbus/gocap/internal/metadata/handover"
+	"github.com/capbus/gocap/transport"
 )
 
 // A quorum queue counts the consumers of a lost node until that node returns, and AMQP does not say
@@ -28,9 +28,8 @@ type leftovers struct {
 	Busy  bool `json:"busy"` // one may have unacknowledged messages
 }
 
-func loadLeftovers(ctx context.Context) (leftovers, error) {
+func loadLeftovers(ctx context.Context, note transport.Note) (leftovers, error) {
 	var l leftovers
-	note := handover.From(ctx)
 	if note == nil {
 		return l, nil
 	}
@@ -44,8 +43,7 @@ func loadLeftovers(ctx context.Context) (leftovers, error) {
 	return l, nil
 }
 
-func (l leftovers) store(ctx context.Context) error {
-	note := handover.From(ctx)
+func (l leftovers) store(ctx context.Context, note transport.Note) error {
 	if note == nil {
 		return nil
 	}

@@ -10,7 +10,6 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/capbus/gocap/internal/metadata/handover"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
@@ -37,8 +36,9 @@ func TestElectedReceiverOutlivesItsNode(t *testing.T) {
 	})
 	note := new(memoryNote)
 	src := transport.Source{Group: "q", Window: 5, Ordered: true, Elect: func(ctx context.Context, _ string, receive func(context.Context) error) error {
-		return receive(handover.With(ctx, note))
+		return receive(ctx)
 	}}
+	src.Handover = func(string) transport.Note { return note }
 	got := make(chan transport.Delivery, 100)
 	start := func() (stop func()) {
 		tr := onNode(t, nodes[0], rabbitmq.Config{Queue: rabbitmq.AsIs, Hosts: []string{nodes[2].host()}, DialTimeout: wait})

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/consumer/election"
-	"github.com/capbus/gocap/internal/metadata/handover"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -143,12 +142,13 @@ func TestNoteReachesTheSuccessorInItsJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &link{Metadata: memstore.New(memstore.Config{})}
 		for _, step := range []struct{ job, reads, writes string }{{"a", "", "1"}, {"b", "", "2"}, {"a", "1", ""}, {"a", "", ""}} {
+			note := election.Election{Store: l, Name: step.job, Lease: lease}.Note()
 			err := l.run(t.Context(), step.job, func(ctx context.Context) error {
-				got, err := handover.From(ctx).Read(ctx)
+				got, err := note.Read(ctx)
 				if string(got) != step.reads {
 					t.Errorf("%+v: read %q", step, got)
 				}
-				return errors.Join(err, handover.From(ctx).Write(ctx, []byte(step.writes)))
+				return errors.Join(err, note.Write(ctx, []byte(step.writes)))
 			})
 			if err != nil {
 				t.Error(err)

@@ -5,11 +5,17 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 const noteName = "note"
 
-// note implements handover.Note. It has a kind of its own, because every entry of the claims' kind is a rival.
+// Note returns the value that the job's elected instance leaves for its successors.
+func (e Election) Note() transport.Note {
+	return note{store: e.Store, kind: e.kind("note"), timeout: e.Lease / 3}
+}
+
+// note implements transport.Note. It has a kind of its own, because every entry of the claims' kind is a rival.
 type note struct {
 	store   storage.Metadata
 	kind    string

@@ -203,7 +203,7 @@ func adapter(pkg, suite string, mods ...string) row {
 	case "storage/*":
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	case "transport/*":
-		r.ours = append(r.ours, "internal/remoting", "internal/metadata/handover")
+		r.ours = append(r.ours, "internal/remoting")
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend",
