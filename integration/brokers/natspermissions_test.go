@@ -14,28 +14,27 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 )
 
-// The subjects that release 0.2.0 used, and those of its trimming.
+// These are the subjects that docs/nats.md requires of a user who publishes and subscribes, and those that it lists for trimming.
 const (
-	natsReleased = natsPublisher + ` $JS.API.CONSUMER.INFO.gocap.* $JS.API.CONSUMER.CREATE.gocap.* $JS.API.CONSUMER.DELETE.gocap.*
-		$JS.API.CONSUMER.MSG.NEXT.gocap.* $JS.ACK.gocap.> $KV.gocap_groups.> $JS.API.STREAM.INFO.KV_gocap_groups
-		$JS.API.STREAM.CREATE.KV_gocap_groups $JS.API.DIRECT.GET.KV_gocap_groups.> `
-	natsReleasedTrimming = `$JS.API.STREAM.PURGE.gocap $JS.API.CONSUMER.LIST.gocap
-		$JS.API.CONSUMER.CREATE.KV_gocap_groups.> $JS.API.CONSUMER.DELETE.KV_gocap_groups.*`
+	natsRequired = natsPublisher + ` $JS.API.CONSUMER.*.gocap.> $JS.API.CONSUMER.MSG.NEXT.gocap.* $JS.ACK.> $KV.gocap_groups.>
+		$JS.API.STREAM.INFO.KV_gocap_groups $JS.API.STREAM.CREATE.KV_gocap_groups ` + natsBucketReads
+	natsBucketReads = "$JS.API.STREAM.MSG.GET.KV_gocap_groups"
+	natsTrimming    = " $JS.API.CONSUMER.LIST.gocap $JS.API.STREAM.PURGE.gocap $JS.API.STREAM.MSG.GET.gocap"
 )
 
 func onlyNATSUser(subjects string) string {
 	return "no_auth_user: app\nauthorization { users: [" + natsUser("app", subjects) + "] }"
 }
 
-func TestNATSPermissionsOfLastReleaseSuffice(t *testing.T) {
+func TestNATSDocumentedPermissionsSuffice(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for name, c := range map[string]struct {
 		subjects, note string
 		left           uint64
 	}{
-		"with trimming":    {natsReleased + natsReleasedTrimming, "$JS.API.CONSUMER.INFO.KV_gocap_groups.lease", 0},
-		"without trimming": {natsReleased, "$JS.API.CONSUMER.LIST.gocap", 20},
+		"with trimming":    {natsRequired + natsTrimming, "$JS.API.CONSUMER.INFO.KV_gocap_groups.lease", 0},
+		"without trimming": {natsRequired, "$JS.API.CONSUMER.LIST.gocap", 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -53,10 +52,27 @@ func TestNATSPermissionsOfLastReleaseSuffice(t *testing.T) {
 			harness.Start(t, bus)
 			js := natsClient(t, cfg.URL)
 			testwait.Eventually(t, "the stream has its final size", func() bool { return min(natsStream(t, js).State.Msgs, 20) == c.left })
-			wantNote(t, bus, "$JS.API.STREAM.MSG.GET.KV_gocap_groups")
 			wantNote(t, bus, c.note)
 			wantHealthy(t, bus)
 		})
+	}
+}
+
+// A replica may lag, so the permission to read from one is no substitute.
+func TestNATSStartNamesThePermissionToReadTheBucket(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	subjects := strings.Replace(natsRequired, natsBucketReads, "$JS.API.DIRECT.GET.KV_gocap_groups.>", 1)
+	url := configureNATS(t, onlyNATSUser(subjects)).ClientURL()
+	var seen harness.Journal
+	bus := newBus(t, closing(t, nats.New(nats.Config{URL: url})), subscribe.To("order.placed", seen.Handle, subscribe.Group("g")))
+	err := bus.Start(t.Context())
+	if err == nil {
+		harness.Stop(t, bus)
+		t.Fatal("Start has succeeded")
+	}
+	if !strings.Contains(err.Error(), natsBucketReads) || !strings.Contains(err.Error(), "docs/nats.md") {
+		t.Errorf("Start returned %v", err)
 	}
 }
 

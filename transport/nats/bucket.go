@@ -97,32 +97,11 @@ func (b *bucket) get(ctx context.Context, key string) (entry, error) {
 	var response struct {
 		Message entry `json:"message"`
 	}
-	err := b.try(ctx, featureLeaderReads, func(ctx context.Context) error {
-		return request(ctx, b.js, "STREAM.MSG.GET."+b.name, fmt.Appendf(nil, `{"last_by_subj":%q}`, b.prefix+key), &response)
-	})
-	if isDenied(err) && b.stream.CachedInfo().Config.AllowDirect {
-		if e, replicaErr := b.getFromReplica(ctx, key); !isDenied(replicaErr) {
-			return e, replicaErr
-		}
-	}
+	err := request(ctx, b.js, "STREAM.MSG.GET."+b.name, fmt.Appendf(nil, `{"last_by_subj":%q}`, b.prefix+key), &response)
 	if hasCode(err, jetstream.JSErrCodeMessageNotFound) {
 		err = nil
 	}
 	return response.Message, err
-}
-
-// getFromReplica needs only the permission that version 0.2.0 did.
-func (b *bucket) getFromReplica(ctx context.Context, key string) (e entry, _ error) {
-	err := b.try(ctx, featureReplicaReads, func(ctx context.Context) error {
-		msg, err := b.stream.GetLastMsgForSubject(ctx, b.prefix+key)
-		if err == nil {
-			e = entry{msg.Data, msg.Sequence, msg.Time}
-		} else if errors.Is(err, jetstream.ErrMsgNotFound) {
-			return nil
-		}
-		return err
-	})
-	return e, err
 }
 
 // put writes a key if it still has a revision, and returns the new one. A nil value deletes the key.

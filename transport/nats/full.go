@@ -34,7 +34,7 @@ func (b *bucket) markerConfig(name, key, value string) jetstream.ConsumerConfig 
 }
 
 // marker returns a value of a consumer's metadata, or "" if there is no such consumer or the
-// user may not read it. Like version 0.2.0, such a user relies on the keys alone.
+// user may not read it. Such a user relies on the keys alone.
 func (b *bucket) marker(ctx context.Context, f feature, name, key string) (value string, _ error) {
 	err := b.try(ctx, f, func(ctx context.Context) error {
 		consumer, err := b.js.Consumer(ctx, b.name, name)

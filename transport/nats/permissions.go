@@ -19,9 +19,7 @@ import (
 type feature int
 
 const (
-	featureLeaderReads feature = iota
-	featureReplicaReads
-	featureMarkers
+	featureMarkers feature = iota
 	featureLocks
 	featureReplication
 	featureTrimming
@@ -38,8 +36,6 @@ var features = [...]struct { //nolint:gochecknoglobals // a constant table
 	subjects *regexp.Regexp
 	without  string
 }{
-	featureLeaderReads:     {apiSubjects(`STREAM\.MSG\.GET\.KV_`), "groups read their state from any replica, which may lag"},
-	featureReplicaReads:    {apiSubjects(`DIRECT\.GET\.KV_`), "groups cannot read their state"},
 	featureMarkers:         {apiSubjects(`CONSUMER\.\w+\.KV_[^.]+\.trimmed`), "a full server is not trimmed"},
 	featureLocks:           {apiSubjects(`CONSUMER\.[\w.]+\.KV_[^.]+\.lease-`), "ordered groups wait while the server is full"},
 	featureReplication:     {apiSubjects(`STREAM\.UPDATE\.KV_`), "the bucket gets no more replicas"},
@@ -57,7 +53,7 @@ func apiSubjects(pattern string) *regexp.Regexp {
 }
 
 // essential matches the refusals that leave a transport unable to work, unless a feature matches too.
-var essential = regexp.MustCompile(`Subscription to "|Publish to "\$(KV|JS\.ACK\.|JS\.API\.(INFO|STREAM\.(INFO|CREATE)|CONSUMER\.(INFO|CREATE|MSG)))`)
+var essential = regexp.MustCompile(`Subscription to "|Publish to "\$(KV|JS\.ACK\.|JS\.API\.(INFO|STREAM\.(INFO|CREATE|MSG\.GET\.KV_)|CONSUMER\.(INFO|CREATE|MSG)))`)
 
 func isEssential(refusal string) bool {
 	for _, f := range features {
