@@ -312,7 +312,6 @@ func TestKafkaKeepsTheUsersOffsetAdjustment(t *testing.T) {
 	}
 }
 
-// These options worked in release 0.2.0.
 func TestKafkaAcceptsOptions(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -348,7 +347,7 @@ func (h *singleUseHook) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ 
 	h.written.Add(int64(m.NumRecords))
 }
 
-// In release 0.2.0, a publisher had only one client.
+// A publisher has several clients, and a hook must not notice that.
 func TestKafkaPublishesWithSingleUseHook(t *testing.T) {
 	t.Parallel()
 	cluster, hook := startKafka(t), new(singleUseHook)

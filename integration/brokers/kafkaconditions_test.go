@@ -128,7 +128,7 @@ func restrictedKafka(t *testing.T) (publisher, consumer transport.Transport) {
 	return k.open("publisher", secret), k.open("consumer", secret)
 }
 
-// wantStalled checks that a consumer starts, as it did in release 0.2.0, and that Health has the reason.
+// wantStalled checks that a consumer starts, and that Health has the reason.
 func (k securedKafka) wantStalled(topic, reason string) {
 	bus, _ := listen(k.t, k.open("consumer", secret), topic)
 	wantReason(k.t, bus, reason)

@@ -141,8 +141,7 @@ func (p *postgres) script(ctx context.Context, text string) error {
 	})
 }
 
-// postgresAddStateKey uses the existing column, so that instances of the first release
-// and logical replicas see the same row as before.
+// postgresAddStateKey uses the existing column, so that logical replicas see the same row as before.
 func (t tables) postgresAddStateKey() string {
 	return `ALTER TABLE ` + t.state + ` ADD PRIMARY KEY (generation)`
 }
