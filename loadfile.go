@@ -14,8 +14,7 @@ import (
 // that of the file's format, such as json.Unmarshal. A byte order mark is allowed.
 //
 // Options outside of the section are an error if it is missing or has no value, and are
-// otherwise logged. EngineConnections, ForeignTopics, KeepOnlyIDsFor, OptionalTopics, TenantHeader and Timers
-// are only logged in both cases, because a program may use those keys itself.
+// otherwise logged. A file that uses such a key for a setting of its own needs at least "cap: {}".
 func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error) error {
 	var file Settings
 	if err := unmarshal([]byte(setting.Text(data)), &file); err != nil {
@@ -32,7 +31,7 @@ func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error
 		name = key
 	}
 	if name == "" || file[name] == nil {
-		if stray := slices.DeleteFunc(strayOptions(file), isLaterOption); len(stray) > 0 {
+		if stray := strayOptions(file); len(stray) > 0 {
 			return fmt.Errorf(`gocap: %.60q is not in a top-level section "cap"; indent it under one, or add "cap: {}" if it is not meant for gocap`, stray[0])
 		}
 		o.warnOfStrayOptions(file)
@@ -53,13 +52,6 @@ func (o *Options) warnOfStrayOptions(file Settings) {
 			o.warn("an option outside of the cap section is ignored; indent it if it is meant for gocap", "setting", key)
 		}
 	}
-}
-
-// isLaterOption reports whether a key names an option that was added after 0.3.0. A program may
-// already use that key for a setting of its own, and its file must still load.
-func isLaterOption(key string) bool {
-	field, exact := setting.Find(reflect.TypeFor[Options](), key)
-	return exact && slices.Contains([]string{"EngineConnections", "ForeignTopics", "KeepOnlyIDsFor", "OptionalTopics", "TenantHeader", "Timers"}, field)
 }
 
 // LoadDotEnv is LoadEnv for the contents of a .env file: lines of NAME=value or NAME: value, with
