@@ -1,11 +1,16 @@
 package gocap
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/capbus/gocap/internal/util/setting"
 )
@@ -16,8 +21,12 @@ import (
 // Options outside of the section are an error if it is missing or has no value, and are
 // otherwise logged. A file that uses such a key for a setting of its own needs at least "cap: {}".
 func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error) error {
+	text, err := fileText(data)
+	if err != nil {
+		return fmt.Errorf("gocap: decode the configuration file: %w", err)
+	}
 	var file Settings
-	if err := unmarshal([]byte(setting.Text(data)), &file); err != nil {
+	if err := unmarshal([]byte(text), &file); err != nil {
 		return fmt.Errorf("gocap: decode the configuration file: %w", err)
 	}
 	var name string
@@ -57,7 +66,35 @@ func (o *Options) warnOfStrayOptions(file Settings) {
 // LoadDotEnv is LoadEnv for the contents of a .env file: lines of NAME=value or NAME: value, with
 // optional quotes, comments and "export". It expands no variables. A byte order mark is allowed.
 func (o *Options) LoadDotEnv(prefix string, data []byte) error {
-	return o.loadEnv(prefix, setting.Variables(setting.Text(data)))
+	text, err := fileText(data)
+	if err != nil {
+		return fmt.Errorf("gocap: decode the .env file: %w", err)
+	}
+	return o.loadEnv(prefix, setting.Variables(text))
+}
+
+// fileText returns a file without a byte order mark, and with LF line ends. It decodes UTF-16, which
+// Windows PowerShell writes. The bytes of any other file stay as they are.
+func fileText(data []byte) (string, error) {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil {
+		return "", err
+	}
+	if !isIntact(text, data) {
+		return "", errors.New("invalid UTF-16 after its byte order mark; save the file as UTF-8")
+	}
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), nil
+}
+
+// isIntact reports whether text says the same as data. The decoder of UTF-16 replaces invalid input without an error.
+func isIntact(text, data []byte) bool {
+	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
+		encoded, err := unicode.UTF16(order, unicode.UseBOM).NewEncoder().Bytes(text)
+		if err == nil && bytes.Equal(encoded, data) {
+			return true
+		}
+	}
+	return bytes.HasSuffix(data, text)
 }
 
 func isSection(key string) bool { return strings.EqualFold(key, "cap") }

@@ -44,7 +44,8 @@ func TestBarePackagesReachNoOtherModule(t *testing.T) {
 		}
 		for _, dep := range p.Deps {
 			m := byPath[dep].module()
-			if m == "" || m == module || m == modGoleak || m == modText && r.pkg == "operator" || reported[pkg+m] {
+			decodesText := m == modText && (r.pkg == "operator" || r.pkg == ".")
+			if m == "" || m == module || m == modGoleak || decodesText || reported[pkg+m] {
 				continue
 			}
 			reported[pkg+m] = true

@@ -93,7 +93,7 @@ func table() []row {
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// Options, and the facade.
-		{pkg: ".", ours: library()},
+		{pkg: ".", ours: library(), files: []fileRow{{names: []string{"loadfile.go"}, mods: []string{modText}}}},
 		{
 			// Its tests with a database stand in integration/: a test import of a
 			// driver is downloaded by every user's go mod tidy (348 MB instead of

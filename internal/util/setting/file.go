@@ -1,40 +1,13 @@
 package setting
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 	"reflect"
 	"regexp"
-	"strings"
-	"unicode/utf16"
 )
 
 // ByteOrderMark is what some editors put at the start of a file.
 const ByteOrderMark = "\uFEFF"
-
-// Text returns a file as UTF-8 without a byte order mark, and with LF line ends.
-func Text(data []byte) string {
-	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(toUTF8(data))
-}
-
-// toUTF8 also reads UTF-16, which Windows PowerShell writes.
-func toUTF8(data []byte) string {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(data, []byte{0xFF, 0xFE}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xFE, 0xFF}):
-		order = binary.BigEndian
-	default:
-		return strings.TrimPrefix(string(data), ByteOrderMark)
-	}
-	var units []uint16
-	for data = data[2:]; len(data) >= 2; data = data[2:] {
-		units = append(units, order.Uint16(data))
-	}
-	return string(utf16.Decode(units))
-}
 
 // variable matches a line of a .env file. A quoted value may span several.
 var variable = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*[=:]([ \t]*"[^"]*"|[ \t]*'[^']*'|.*?)(?:[ \t]+#.*)?[ \t]*$`)
