@@ -74,7 +74,7 @@ func TestGroupSharedWithDotNetCAP(t *testing.T) {
 		stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "x")}))
 		c.nextAcked()
 		src.Ordered = true
-		wantSetupError(t, tr.Declare(t.Context(), src), "Ordered", "storage.Metadata") // the source has no Elect
+		wantSetupError(t, tr.Declare(t.Context(), src), "Ordered", "transport.Source.Elect") // the source has no Elect
 		src.Ordered, src.Retry = false, &transport.BrokerRetry{}
 		wantSetupError(t, tr.Declare(t.Context(), src), "BrokerRetry", "DotNetCAP")
 	}
