@@ -15,8 +15,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// DefaultPrefix is the default of Config.TablePrefix.
-const DefaultPrefix = "cap_"
+// defaultPrefix is the default of Config.TablePrefix.
+const defaultPrefix = "cap_"
 
 // Config configures a Transport. It needs a Driver, and one of DSN and DB.
 type Config struct {
@@ -69,7 +69,7 @@ func (c Config) withDefaults() Config {
 		c.Driver = noDriver{}
 	}
 	c.MaxConns = cmp.Or(c.MaxConns, 10)
-	c.TablePrefix = cmp.Or(c.TablePrefix, DefaultPrefix)
+	c.TablePrefix = cmp.Or(c.TablePrefix, defaultPrefix)
 	c.PollInterval = cmp.Or(c.PollInterval, 500*time.Millisecond)
 	c.Lease = cmp.Or(c.Lease, 10*time.Second)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 10*time.Second)

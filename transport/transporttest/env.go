@@ -17,7 +17,7 @@ const pause = 10 * time.Millisecond
 
 // env is what a case works with.
 type env struct {
-	TB
+	reporter
 
 	tr   transport.Transport
 	wait time.Duration
@@ -29,8 +29,8 @@ type env struct {
 	probes sync.Map // group and id to chan struct{}, closed when the group gets it
 }
 
-func newEnv(tb TB, tr transport.Transport, wait time.Duration) *env {
-	return &env{TB: tb, tr: tr, wait: wait, unit: newID()}
+func newEnv(tb reporter, tr transport.Transport, wait time.Duration) *env {
+	return &env{reporter: tb, tr: tr, wait: wait, unit: newID()}
 }
 
 func newID() string {

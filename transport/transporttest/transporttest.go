@@ -73,9 +73,9 @@ func (s Suite) Run(t *testing.T) {
 	}
 }
 
-// TB is what a case needs of *testing.T. It is an interface so that the suite's
+// reporter is what a case needs of *testing.T. It is an interface so that the suite's
 // own tests can see it reject a broken transport.
-type TB interface {
+type reporter interface {
 	Helper()
 	Context() context.Context
 	Cleanup(f func())
@@ -98,7 +98,7 @@ type testCase struct {
 }
 
 // check runs the case and prints, if it failed, what the contract says.
-func (c testCase) check(tb TB, tr transport.Transport, wait time.Duration, cut func()) {
+func (c testCase) check(tb reporter, tr transport.Transport, wait time.Duration, cut func()) {
 	tb.Helper()
 	tb.Cleanup(func() {
 		if tb.Failed() {
