@@ -93,7 +93,7 @@ func table() []row {
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// Options, and the facade.
-		{pkg: ".", ours: library()},
+		{pkg: ".", ours: library(), files: []fileRow{{names: []string{"loadfile.go"}, mods: []string{modText}}}},
 		{
 			// Its tests with a database stand in integration/: a test import of a
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
@@ -203,7 +203,7 @@ func adapter(pkg, suite string, mods ...string) row {
 	case "storage/*":
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	case "transport/*":
-		r.ours = append(r.ours, "internal/remoting", "internal/metadata/handover")
+		r.ours = append(r.ours, "internal/remoting")
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend",
