@@ -1,8 +1,6 @@
 package gocap
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -80,21 +78,7 @@ func fileText(data []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if !isIntact(text, data) {
-		return "", errors.New("invalid UTF-16 after its byte order mark; save the file as UTF-8")
-	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), nil
-}
-
-// isIntact reports whether text says the same as data. The decoder of UTF-16 replaces invalid input without an error.
-func isIntact(text, data []byte) bool {
-	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
-		encoded, err := unicode.UTF16(order, unicode.UseBOM).NewEncoder().Bytes(text)
-		if err == nil && bytes.Equal(encoded, data) {
-			return true
-		}
-	}
-	return bytes.HasSuffix(data, text)
 }
 
 func isSection(key string) bool { return strings.EqualFold(key, "cap") }
