@@ -1,10 +1,14 @@
 package upgrade
 
 import (
+	"encoding/json"
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/upgrade/service"
+	"github.com/capbus/gocap/integration/upgrade/service/format11"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 )
@@ -49,4 +53,44 @@ func testDerivedIDs(t *testing.T, d *deployment, oldProgram, newProgram string) 
 		must(t, d.db.Exec("DELETE FROM cap_published").Error)
 		must(t, d.db.Exec("DELETE FROM cap_received WHERE group_name = 'deriving'").Error)
 	}
+}
+
+// testUniqueJobs has one version publish jobs with the ids of cap.IDFor. For the other version they are duplicates
+// in the outbox, and in the inbox once the outbox has deleted them.
+func testUniqueJobs(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	jobs := [][]string{{"order 7"}, {"ab", "c"}, {"a", "bc"}, {"a\x00bc"}, {`R&D <"é">`, strings.Repeat("long ", 100)}}
+	var events []service.Event
+	var ids []string
+	first := start(t, firstProgram, "first", d.cfg)
+	for i, parts := range jobs {
+		events = append(events, service.Event{Name: fmt.Sprint("job-", i)})
+		ids = append(ids, first.publishJob(events[i], parts).ID)
+	}
+	wantOneEffectEach(t, events, d.drain(len(events)))
+	first.stop()
+
+	second := start(t, secondProgram, "second", d.cfg)
+	publishAgain := func(inOutbox bool) {
+		for i, parts := range jobs {
+			want := format11.Job{ID: ids[i], Duplicate: inOutbox}
+			if got := second.publishJob(events[i], parts); got != want {
+				t.Errorf("publishing %q again: %+v, want %+v", parts, got, want)
+			}
+		}
+		wantOneEffectEach(t, events, d.drain(len(events)))
+	}
+	publishAgain(true)
+	if res, err := d.operator.Delete(t.Context(), operator.Published, ids...); err != nil || res.Done != len(ids) {
+		t.Fatalf("delete: %+v, %v", res, err)
+	}
+	publishAgain(false)
+	second.stop()
+}
+
+func (in *instance) publishJob(e service.Event, parts []string) (job format11.Job) {
+	in.t.Helper()
+	reply := in.send(service.Command{Op: "publish job", Events: []service.Event{e}, Args: parts})
+	must(in.t, json.Unmarshal(reply.State, &job))
+	return job
 }

@@ -7,8 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/integration/upgrade/service/format10"
+	"github.com/capbus/gocap/integration/upgrade/service/format11"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 )
@@ -40,6 +42,44 @@ func testReportedObstacles(t *testing.T, d *deployment, firstProgram, secondProg
 	if outage.Since.IsZero() || !strings.Contains(outage.Error, format10.ErrOutage.Error()) {
 		t.Errorf("the outage: %+v", outage)
 	}
+}
+
+// testReportedUsage has one version report its running messages, busy workers and limits, and the other read them.
+func testReportedUsage(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	d.cfg = d.with("plain")
+	d.cfg.Gated = true
+	d.cfg.AtOnce = declaredWorkers
+	d.cfg.Lease = testwait.Timeout // a lost lease would end the waiting calls
+	first := start(t, firstProgram, "first", d.cfg)
+	second := launch(t, secondProgram, "second", d.cfg)
+	events := []service.Event{{Name: "running"}, {Name: "also running"}}
+	first.do("publish", events...)
+	var rows []string
+	for _, e := range events {
+		rows = append(rows, second.awaitReceived(e, operator.Scheduled).ID)
+	}
+
+	var usage format11.Usage
+	testwait.Eventually(t, "the second version reads the busy workers and their rows", func() bool {
+		usage = second.usage()
+		return usage.Workers.Busy == len(rows) && len(usage.RunningRows) == len(rows)
+	})
+	harness.SameElements(t, usage.RunningRows, rows)
+	harness.SameElements(t, usage.Marked, rows)
+	if w := usage.Workers; w.Total != declaredWorkers || w.Limits != (operator.Limits{GlobalConcurrency: d.cfg.AtOnce}) {
+		t.Errorf("the second version sums up the workers as %+v", w)
+	}
+
+	first.do("open gate")
+	wantOneEffectEach(t, events, d.drain(len(events)))
+	first.stop()
+}
+
+func (in *instance) usage() (u format11.Usage) {
+	in.t.Helper()
+	must(in.t, json.Unmarshal(in.do("usage").State, &u))
+	return u
 }
 
 // awaitReason waits until the instance gives a reason of this kind why an event waits in a box.
