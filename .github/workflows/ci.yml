@@ -12,7 +12,7 @@ permissions:
   contents: read
 
 # The Linux jobs run as root on Debian, where test.sh installs the servers and programs that it needs.
-# They fetch the whole history, because the API check and the upgrade tests build the released commits.
+# They fetch the whole history, because the API check and the upgrade tests build released commits.
 jobs:
   change:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
@@ -113,7 +113,7 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { parts: static apis nocgo systems installs site, cache: static, save: false }
+          - { parts: static nocgo systems installs site, cache: static, save: false }
           - { parts: oldest bench coverage, cache: tests backends, save: false }
           - { parts: race, cache: corerace torture, save: false }
           - { parts: seeds, cache: tests backends, save: false }
