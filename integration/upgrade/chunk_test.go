@@ -25,13 +25,18 @@ func newSmallPacketDeployment(t *testing.T) *deployment {
 	return d
 }
 
-// testChunkedBodies has each version handle a large message that the other has stored.
+// testChunkedBodies has the working tree handle a large message that a release has stored, and the last release do
+// the reverse. The publisher is another service.
 func testChunkedBodies(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	publisher := start(t, oldProgram, "publisher", service.Config{Database: "sqlite", DSN: harness.SQLitePath(t), Broker: d.cfg.Broker})
 	faulty := d.cfg
 	faulty.Faulty = true
-	for round, programs := range [][2]string{{oldProgram, newProgram}, {newProgram, oldProgram}} {
+	rounds := [][2]string{{oldProgram, newProgram}}
+	if d.rolling {
+		rounds = append(rounds, [2]string{newProgram, oldProgram})
+	}
+	for round, programs := range rounds {
 		var text strings.Builder
 		for i := round; text.Len() < 3*smallPacket; i++ {
 			fmt.Fprint(&text, i, " ")

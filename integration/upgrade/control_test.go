@@ -35,7 +35,7 @@ func testHeldErasedAndAttempts(t *testing.T, d *deployment, writerProgram, reade
 	writer.wantChanged(1, "erase published", find(writer.do("list").Rows, "published", "tomorrow").ID)
 	stored := writer.do("histories").State
 	reader := launch(t, readerProgram, "reader", d.cfg)
-	wantReply(t, "histories", stored, reader, writer)
+	wantReply(t, "histories", stored, d.readers(reader, writer)...)
 
 	// The erased rows must recognize these duplicates.
 	res, err := d.operator.Requeue(t.Context(), operator.Published, unfinished.Message.MessageID, succeeded.Message.MessageID)
@@ -53,9 +53,11 @@ func testHeldErasedAndAttempts(t *testing.T, d *deployment, writerProgram, reade
 	reader.wantChanged(0, "retry", unfinished.Message.ID)
 	reader.wantChanged(1, "retry all") // the held message, and not the one that was given up
 	wantOneEffectEach(t, events, d.drain(len(events)))
-	both := writer.await("inbox-failed", func(h format3.History) bool { return len(h.Attempts) > 0 && h.Attempts[0].Error == "" })
-	if !slices.Equal(both.Attempts[1:], held.Attempts) {
-		t.Errorf("the attempts are %+v, want a success after %+v", both.Attempts, held.Attempts)
+	for _, in := range d.readers(reader, writer) {
+		both := in.await("inbox-failed", func(h format3.History) bool { return len(h.Attempts) > 0 && h.Attempts[0].Error == "" })
+		if !slices.Equal(both.Attempts[1:], held.Attempts) {
+			t.Errorf("the %s reads the attempts %+v, want a success after %+v", in.name, both.Attempts, held.Attempts)
+		}
 	}
 	reader.stop()
 }

@@ -35,6 +35,9 @@ type deployment struct {
 	metadata  storage.Metadata
 	operator  *operator.Operator
 	inspect   func() brokerState
+
+	// rolling means that the release may run beside the working tree, and read what that has written.
+	rolling bool
 }
 
 func openStore(t *testing.T, database, dsn string) *gormstore.Store {
@@ -84,6 +87,14 @@ func (d *deployment) with(groups ...string) service.Config {
 	cfg := d.cfg
 	cfg.Groups = groups
 	return cfg
+}
+
+// readers returns the instances that must be able to read the data once the second version has used it.
+func (d *deployment) readers(second, first *instance) []*instance {
+	if d.rolling {
+		return []*instance{second, first}
+	}
+	return []*instance{second}
 }
 
 func (d *deployment) effects() int {

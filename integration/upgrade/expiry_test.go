@@ -7,7 +7,7 @@ import (
 	"github.com/capbus/gocap/integration/upgrade/service"
 )
 
-// testExpiry has one version apply the lifetimes that the other has published, and both read the expired row.
+// testExpiry has one version apply the lifetimes that the other has published, and read the expired row.
 func testExpiry(t *testing.T, d *deployment, publisherProgram, subscriberProgram string) {
 	t.Helper()
 	late, timely := service.Event{Name: "late", Delay: time.Second}, service.Event{Name: "timely", Delay: day}
@@ -18,7 +18,7 @@ func testExpiry(t *testing.T, d *deployment, publisherProgram, subscriberProgram
 
 	subscriber := start(t, subscriberProgram, "subscriber", d.cfg)
 	wantOneEffectEach(t, []service.Event{timely}, d.drain(1))
-	for _, in := range []*instance{publisher, subscriber} {
+	for _, in := range d.readers(subscriber, publisher) {
 		expired := 0
 		for _, row := range in.do("list").Rows {
 			if row.Expired {

@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
-// testRepliesAndBroadcasts has one version find a reply that the other has stored alone. Then both get
+// testRepliesAndBroadcasts has one version find a reply that the other has stored alone. In a rollout, both then get
 // every reply and broadcast, whichever of them has received it.
 func testRepliesAndBroadcasts(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 	t.Helper()
@@ -26,8 +26,15 @@ func testRepliesAndBroadcasts(t *testing.T, d *deployment, firstProgram, secondP
 	first := start(t, firstProgram, "first", d.with("fanout"))
 	id := ask(first, "stored")
 	wantReply(first, id, "stored")
+	if !d.rolling {
+		first.stop()
+	}
 	second := start(t, secondProgram, "second", d.with("fanout"))
 	wantReply(second, id, "stored")
+	if !d.rolling {
+		second.stop()
+		return
+	}
 
 	both := []*instance{first, second}
 	for _, sender := range both {

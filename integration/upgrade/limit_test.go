@@ -15,13 +15,37 @@ import (
 // and a running handler waits at a gate.
 const permits = 3
 
+// rateLease is long because a claim times out after a third of the lease. If 0.3.0 stops just after that, it keeps
+// its share for the whole hour.
+const rateLease = 10 * service.Lease
+
+// testStoredPermits has the working tree count the starts of a release that has stopped.
+func testStoredPermits(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	d.cfg = d.with("plain")
+	d.cfg.PerHour = permits
+	d.cfg.Lease = rateLease
+	events := make([]service.Event, 2*permits)
+	for i := range events {
+		events[i].Name = fmt.Sprint("event-", i)
+	}
+	const used = permits - 1
+	old := start(t, oldProgram, "old", d.cfg)
+	old.do("publish", events[:used]...)
+	d.drain(used)
+	old.do("stop")
+	current := start(t, newProgram, "new", d.cfg)
+	current.do("publish", events[used:]...)
+	d.wantLimitReached(old, current)
+	current.stop()
+}
+
 // testRateLimit has each version count the starts of the other, both while that runs and after it has stopped.
 func testRateLimit(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 	t.Helper()
 	d.cfg = d.with("plain")
 	d.cfg.PerHour = permits
-	// A claim times out after a third of the lease. If 0.3.0 stops just after that, it keeps its share for the whole hour.
-	d.cfg.Lease = 10 * service.Lease
+	d.cfg.Lease = rateLease
 	first, second, _ := d.exhaustPermits(firstProgram, secondProgram)
 	first.do("stop")
 	second.do("stop")

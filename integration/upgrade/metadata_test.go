@@ -12,7 +12,7 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// testPausesAndAuditLog has each version obey the other's pause.
+// testPausesAndAuditLog has the working tree obey the pause of a release. The last release also obeys that of the working tree.
 func testPausesAndAuditLog(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	cfg := d.with("plain", "keyed", "coordinator") // the state lists sagas, so it needs their table
@@ -25,10 +25,10 @@ func testPausesAndAuditLog(t *testing.T, d *deployment, oldProgram, newProgram s
 	stored := old.do("state").State
 	old.stop()
 	current, old := launch(t, newProgram, "new", cfg), launch(t, oldProgram, "old", cfg)
-	wantState(t, stored, current, old)
+	wantState(t, stored, d.readers(current, old)...)
 
 	var events []service.Event
-	// obey starts an instance while the keyed group is paused, and has the other version resume it.
+	// obey starts an instance while the keyed group is paused, and has another resume it.
 	obey := func(in, other *instance) {
 		in.do("start")
 		events = append(events, service.Event{Name: in.name + " keyed", Key: "k"}, service.Event{Name: in.name + " plain"})
@@ -46,6 +46,10 @@ func testPausesAndAuditLog(t *testing.T, d *deployment, oldProgram, newProgram s
 		other.do("resume group", service.Event{Name: "keyed"})
 		wantOneEffectEach(t, events, d.drain(len(events)))
 		in.do("stop")
+	}
+	if !d.rolling {
+		obey(current, current)
+		return
 	}
 	obey(current, old)
 	current.do("pause group", service.Event{Name: "keyed"})

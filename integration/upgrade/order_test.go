@@ -66,7 +66,7 @@ func continuesOrder(before, after string) scenario {
 	}
 }
 
-// testAddedHandler has the second version add a handler to the first one's order. It is rolled back, and returns.
+// testAddedHandler adds a handler to the first version's order. It is rolled back, and returns with the second version.
 func testAddedHandler(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 	t.Helper()
 	d.cfg.Order = format6.ByKey
@@ -81,16 +81,25 @@ func testAddedHandler(t *testing.T, d *deployment, firstProgram, secondProgram s
 			first.do(op, e)
 		}
 	}
-	second := start(t, secondProgram, "second", d.cfg)
+	addingProgram := firstProgram
+	if d.rolling {
+		addingProgram = secondProgram
+	}
+	adding := start(t, addingProgram, "adding", d.cfg)
 	publish()
 	d.drain(len(events))
-	second.stop()
+	adding.stop()
 	publish()
 	first.awaitReceived(events[len(events)-1], operator.Scheduled)
-	second = start(t, secondProgram, "returned", d.cfg)
-	publish()
+	if !d.rolling {
+		first.stop()
+	}
+	second := start(t, secondProgram, "returned", d.cfg)
+	if d.rolling {
+		publish()
+		defer first.stop()
+	}
 	wantOneEffectEach(t, events, d.drain(len(events)))
-	first.stop()
 	second.stop()
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// keepsRecord has one version publish a tombstone with a binary key. The other sends and receives it, and the first
-// handles the inbox row. want is what its handler learns of the broker's record.
+// keepsRecord has one version publish a tombstone with a binary key. The other sends and receives it. In a rollout,
+// the first handles the inbox row. want is what the handler learns of the broker's record.
 func keepsRecord(want string) scenario {
 	return func(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 		t.Helper()
@@ -23,10 +23,14 @@ func keepsRecord(want string) scenario {
 		second.awaitReceived(event, operator.Retrying)
 		second.stop()
 
-		first.do("start")
+		handler := first
+		if !d.rolling {
+			handler = launch(t, secondProgram, "second, restarted", d.cfg)
+		}
+		handler.do("start")
 		if effects := d.drain(1); len(effects) != 1 || effects[0].Name != want {
 			t.Errorf("the handler got %+v, want %q", effects, want)
 		}
-		first.stop()
+		handler.stop()
 	}
 }

@@ -86,15 +86,15 @@ func testScheduleGaps(t *testing.T, d *deployment, oldProgram, newProgram string
 		must(t, json.Unmarshal(in.do("schedule").State, &s))
 		return s
 	}
-	handler, old := start(t, newProgram, "handler", d.cfg), start(t, oldProgram, "old", cfg)
+	handler, old := start(t, oldProgram, "old handler", d.cfg), start(t, oldProgram, "old", cfg)
 	testwait.Eventually(t, "the schedule is stored", func() bool { return !state(old).Next.IsZero() })
 	old.do("stop")
 	first := state(old).Next
-	setClock := func(days int) { // to noon, so that the real time that passes makes nothing due
-		old.do("set clock", service.Event{Delay: time.Until(first.Add(time.Duration(days)*day - day/2))})
+	setClock := func(in *instance, days int) { // to noon, so that the real time that passes makes nothing due
+		in.do("set clock", service.Event{Delay: time.Until(first.Add(time.Duration(days)*day - day/2))})
 	}
 	for i := 1; i <= downtimes; i++ {
-		setClock(2 * i)
+		setClock(old, 2*i)
 		old.do("start")
 		testwait.Eventually(t, "the last missed occurrence is published", func() bool { return state(old).Next.Equal(first.Add(time.Duration(2*i) * day)) })
 		old.do("stop")
@@ -102,13 +102,16 @@ func testScheduleGaps(t *testing.T, d *deployment, oldProgram, newProgram string
 	if s := state(old); len(s.Gaps) == 0 || s.Archive.Page == "" {
 		t.Fatalf("the release has stored %+v", s)
 	}
+	handler.stop()
 
-	setClock(0) // the next instance seems to have been running all along, so it owes every gap
+	setClock(old, 0) // the next instance seems to have been running all along, so it owes every gap
+	stored := old.do("schedule").State
+	handler = start(t, newProgram, "new handler", d.cfg)
 	current := launch(t, newProgram, "new", cfg)
-	wantReply(t, "schedule", old.do("schedule").State, current)
+	wantReply(t, "schedule", stored, current)
 	current.do("start")
-	testwait.Eventually(t, "the gaps are owed", func() bool { return state(old).Gaps[0].Owed })
-	setClock(2 * downtimes) // no occurrence is published before its time
+	testwait.Eventually(t, "the gaps are owed", func() bool { return state(current).Gaps[0].Owed })
+	setClock(current, 2*downtimes) // no occurrence is published before its time
 	d.drain(2 * downtimes)
 	sent, err := d.operator.List(t.Context(), operator.Filter{Box: operator.Published}, operator.Page{Content: true, Limit: 100})
 	must(t, err)
@@ -121,8 +124,10 @@ func testScheduleGaps(t *testing.T, d *deployment, oldProgram, newProgram string
 			t.Errorf("the occurrence at %s was published %d times", at, published[at])
 		}
 	}
-	if s := state(old); len(s.Definitions) != 1 {
-		t.Errorf("the versions have different digests of one definition: %+v", s.Definitions)
+	for _, in := range d.readers(current, old) {
+		if s := state(in); len(s.Definitions) != 1 {
+			t.Errorf("the versions have different digests of one definition: %+v", s.Definitions)
+		}
 	}
 	current.stop()
 	handler.stop()

@@ -16,7 +16,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// testTenantIndex adds the index by tenant under a running release, which then restarts.
+// testTenantIndex adds the index by tenant to the rows of a release. The last release runs meanwhile, and then restarts.
 func testTenantIndex(t *testing.T, d *deployment, oldProgram, _ string) {
 	t.Helper()
 	const tenant = `R&D <"é">` // its encoding must be the same in every release
@@ -33,13 +33,18 @@ func testTenantIndex(t *testing.T, d *deployment, oldProgram, _ string) {
 	}
 	old := start(t, oldProgram, "old", d.cfg)
 	work(old)
+	if !d.rolling {
+		old.stop()
+	}
 	store := harness.OpenAnyStore(t, d.cfg.Database, d.cfg.DSN, 4)
 	must(t, harness.NewBus(t, store, memqueue.New(memqueue.Config{}), func(o *cap.Options) { o.TenantHeader = "org" }).Migrate(t.Context()))
-	work(old)
-	old.stop()
-	old = start(t, oldProgram, "restarted", d.cfg)
-	work(old)
-	old.stop()
+	if d.rolling {
+		work(old)
+		old.stop()
+		old = start(t, oldProgram, "restarted", d.cfg)
+		work(old)
+		old.stop()
+	}
 	for _, box := range []operator.Box{operator.Published, operator.Received} {
 		r, err := d.operator.EraseMatching(t.Context(), operator.Filter{Box: box, Tenant: tenant, TenantHeader: "org"}, operator.Bulk{})
 		if err != nil || r.Done != len(events)/2 {
