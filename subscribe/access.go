@@ -11,6 +11,8 @@ type libraryAccess struct{}
 
 type libraryAccessField = hidden.Field[libraryAccess] //nolint:unused // hidden.Of uses it
 
+var _ hidden.Owner[libraryAccess] = (*Registry)(nil)
+
 // Use returns the subscriptions of r, and locks it until release is called. It returns ErrRegistryInUse if r is locked.
 func (libraryAccess) Use(r *Registry) (subs []Subscription, release func(), err error) {
 	return r.use()

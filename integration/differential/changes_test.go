@@ -106,7 +106,7 @@ func (w *twins) operate() {
 	}
 	f := storage.Filter{Box: box, IDs: idsOf(recs), Version: oneOf(w, "", w.versions[0])}
 	w.both(fmt.Sprintf("%s %s", action, w.rows(recs, nil)), func(i int) string {
-		done, err := w.stores[i].(storage.Operator).Change(w.ctx, action, f)
+		done, err := w.stores[i].Change(w.ctx, action, f)
 		list := make([]int, len(done))
 		for i, id := range done {
 			list[i] = w.ids[id]

@@ -137,7 +137,7 @@ func (w *twins) both(what string, call func(i int) string) string {
 func (w *twins) table(i int, box storage.Box) string {
 	var sb strings.Builder
 	for _, version := range w.versions {
-		l, err := w.stores[i].(storage.Operator).List(w.ctx, storage.Filter{Box: box, Version: version}, storage.Page{Limit: storage.MaxPage})
+		l, err := w.stores[i].List(w.ctx, storage.Filter{Box: box, Version: version}, storage.Page{Limit: storage.MaxPage})
 		if err != nil {
 			return err.Error()
 		}
