@@ -267,7 +267,7 @@ func TestErrorsOfTheDatabaseComeThrough(t *testing.T) {
 
 func TestNewRefusesANilStorage(t *testing.T) {
 	t.Parallel()
-	if _, err := operator.New(nil, operator.Config{}); !errors.Is(err, operator.ErrInvalid) {
+	if _, err := operator.New(nil, operator.Config{}); !errors.Is(err, operator.ErrUnsupported) {
 		t.Errorf("New(nil): %v", err)
 	}
 }

@@ -138,14 +138,6 @@ func queueName(version, group, subscriber string, owner int64) string {
 	return joined(version, group, subscriber, strconv.FormatInt(owner, 10))
 }
 
-// subscriptionOf returns the names in the field queue or ordered of a message.
-func subscriptionOf(queue string) (group, subscriber string) {
-	_, rest, _ := strings.Cut(queue, separator)
-	group, rest, _ = strings.Cut(rest, separator)
-	subscriber, _, _ = strings.Cut(rest, separator)
-	return group, subscriber
-}
-
 // joinedExpr is joined in an update pipeline, where a missing field would make the result null.
 func joinedExpr(names ...string) bson.M {
 	var parts bson.A

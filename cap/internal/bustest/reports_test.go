@@ -127,6 +127,15 @@ func TestASmallBacklogIsExactBesideOneThatExceedsTheCount(t *testing.T) {
 		s.must(err)
 		wantText(s, []operator.Amount{stats.Groups[0].Scheduled, stats.Groups[1].Scheduled}, "[70 170+]")
 		wantText(s, []operator.Amount{census.Count(operator.Received, operator.SubscriptionID{Subscriber: "paid"}, operator.Scheduled)}, "[140]")
+
+		late, err := operator.New(lateRecount{lowCountLimit{s.store}}, operator.Config{})
+		s.must(err)
+		census, err = late.Census(s.Context())
+		s.must(err)
+		stats, err = s.operator.WithCensus(census).Stats(s.Context())
+		s.must(err)
+		wantText(s, []operator.Amount{stats.Groups[0].Scheduled, stats.Groups[1].Scheduled}, "[70+ 170+]")
+		wantText(s, []operator.Amount{census.Count(operator.Received, operator.SubscriptionID{Subscriber: "paid"}, operator.Scheduled)}, "[140+]")
 	})
 }
 
@@ -136,4 +145,13 @@ type lowCountLimit struct{ *memstore.Store }
 func (s lowCountLimit) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	q.Most = 100
 	return s.Store.CountBySubscription(ctx, q)
+}
+
+// lateRecount has had no time to tell the subscriptions apart.
+type lateRecount struct{ lowCountLimit }
+
+func (s lateRecount) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	c, err := s.lowCountLimit.CountBySubscription(ctx, q)
+	c.Crowded = []storage.SubscriptionName{{}}
+	return c, err
 }

@@ -20,6 +20,7 @@ type Recount struct {
 	Most int
 
 	begun   time.Time
+	gaveUp  bool
 	states  []storage.State // whose counts were cut
 	lines   Lines
 	crowded []storage.SubscriptionName
@@ -39,13 +40,10 @@ func NewRecount(q storage.CountQuery, c storage.Counts) *Recount {
 	return r
 }
 
-// Skips is called before each queue. Once the time is used up, it marks the subscription as crowded, and returns true.
-func (r *Recount) Skips(group, subscriber string) bool {
-	late := time.Since(r.begun) > maxRecountTime
-	if late {
-		r.MarkCrowded(group, subscriber)
-	}
-	return late
+// GivesUp is called before each queue. Once it has returned true, Apply marks all subscriptions as crowded.
+func (r *Recount) GivesUp() bool {
+	r.gaveUp = r.gaveUp || time.Since(r.begun) > maxRecountTime
+	return r.gaveUp
 }
 
 // Add adds rows of a subscription. It ignores the states that need no recount.
@@ -55,7 +53,7 @@ func (r *Recount) Add(l storage.LineCount) {
 	}
 }
 
-// MarkCrowded notes that a subscription may have more rows than were added.
+// MarkCrowded notes that a subscription has more rows than were added.
 func (r *Recount) MarkCrowded(group, subscriber string) {
 	name := storage.SubscriptionName{Group: group, Subscriber: subscriber}
 	if !slices.Contains(r.crowded, name) {
@@ -65,6 +63,10 @@ func (r *Recount) MarkCrowded(group, subscriber string) {
 
 // Apply replaces the lines of the first count, except where that has the better lower bound for a crowded subscription.
 func (r *Recount) Apply(c storage.Counts) storage.Counts {
+	if r.gaveUp {
+		c.Crowded = []storage.SubscriptionName{{}}
+		return c
+	}
 	for _, first := range c.Lines {
 		crowded := slices.Contains(r.crowded, storage.SubscriptionName{Group: first.Group, Subscriber: first.Subscriber})
 		if !slices.Contains(r.states, first.State) || crowded && first.Rows > r.lines[keyOf(first)].Rows {

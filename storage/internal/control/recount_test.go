@@ -9,26 +9,24 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-func TestASlowRecountLeavesTheRemainingSubscriptionsCrowded(t *testing.T) {
+func TestASlowRecountLeavesTheFirstCount(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		large := storage.LineCount{State: storage.StateScheduled, Subscriber: "large", Rows: 10}
-		small := storage.LineCount{State: storage.StateScheduled, Subscriber: "small", Rows: 1}
-		states := []storage.StateCount{{State: storage.StateScheduled, Rows: 10, More: true}}
-		first := storage.Counts{States: states, Lines: []storage.LineCount{large}}
+		first := storage.Counts{
+			States: []storage.StateCount{{State: storage.StateScheduled, Rows: 10, More: true}},
+			Lines:  []storage.LineCount{{State: storage.StateScheduled, Subscriber: "large", Rows: 10}},
+		}
 		r := NewRecount(storage.CountQuery{Most: 10}, first)
-		if r.Skips("", "small") {
+		if r.GivesUp() {
 			t.Fatal("the recount has given up at once")
 		}
-		r.Add(small)
+		r.Add(storage.LineCount{State: storage.StateScheduled, Subscriber: "small", Rows: 1})
 		time.Sleep(maxRecountTime + time.Second)
-		if !r.Skips("", "large") || !r.Skips("", "hidden") {
+		if !r.GivesUp() {
 			t.Fatal("the recount has no time limit")
 		}
-		want := storage.Counts{
-			States: states, Lines: []storage.LineCount{large, small},
-			Crowded: []storage.SubscriptionName{{Subscriber: "large"}, {Subscriber: "hidden"}},
-		}
+		want := first
+		want.Crowded = []storage.SubscriptionName{{}}
 		if got := r.Apply(first); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
