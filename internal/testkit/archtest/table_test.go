@@ -60,7 +60,9 @@ func table() []row {
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
 		{pkg: "storage/internal/control", ours: []string{"storage"}},
 		{pkg: "storage/internal/rowfilter", ours: helpers("storage")},
-		{pkg: "storage/internal/txend"},
+		{pkg: "storage/internal/txend", ours: []string{"storage"}},
+		{pkg: "storage/internal/risk", ours: []string{"storage"}},
+		{pkg: "storage/internal/opener", ours: []string{"internal/bridge/hidden"}},
 		{pkg: "storage/internal/perpool"},
 
 		// These differ from their groups, mostly by linking a module of others.
@@ -207,7 +209,7 @@ func adapter(pkg, suite string, mods ...string) row {
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend",
-			"storage/internal/tenantpoll", "storage/internal/gormctx", "storage/internal/perpool")
+			"storage/internal/tenantpoll", "storage/internal/gormctx", "storage/internal/perpool", "storage/internal/opener", "storage/internal/risk")
 	}
 	return r
 }
