@@ -1,6 +1,8 @@
 package torture
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -26,8 +28,7 @@ func TestMain(m *testing.M) {
 	if settings := os.Getenv(childEnv); settings != "" {
 		if err := instance(settings); err != nil {
 			fmt.Fprintln(os.Stderr, "instance:", err)
-			if strings.Contains(err.Error(), "were in flight at the stop deadline") ||
-				strings.HasPrefix(err.Error(), "cap: stop: gormstore: release lease") && strings.Contains(err.Error(), "timeout") {
+			if strings.Contains(err.Error(), "were in flight at the stop deadline") || timedOutReleasingLease(err) {
 				os.Exit(cutShort)
 			}
 			os.Exit(1)
@@ -35,6 +36,14 @@ func TestMain(m *testing.M) {
 		return
 	}
 	harness.Main(m, map[string]func(){"bank": runBank, "clock": runClock, "soak": runSoakService})
+}
+
+// timedOutReleasingLease reports whether a stop has failed only because the database did not answer in time.
+func timedOutReleasingLease(err error) bool {
+	if strings.HasPrefix(err.Error(), "cap: stop: mongodb: leave") {
+		return errors.Is(err, context.DeadlineExceeded)
+	}
+	return strings.HasPrefix(err.Error(), "cap: stop: gormstore: release lease") && strings.Contains(err.Error(), "timeout")
 }
 
 func must(tb testing.TB, err error) {
