@@ -50,7 +50,7 @@ func zeroIsDefault() []string {
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "TenantHeader", "OptionalTopics", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "KeepOnlyIDsFor", "SkipMigrations",
-		"ValidateMessages", "MapForeign", "ForeignTopics", "Schedules", "Timers", "Encryption",
+		"ValidateMessages", "MapForeign", "ForeignTopics", "Schedules", "Timers", "Encryption", "DefaultGroupName", "FailedMessageExpiredAfter",
 	}
 }
 
@@ -111,7 +111,7 @@ func TestEveryOptionHasADefault(t *testing.T) {
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		switch zero, listed := v.Field(i).IsZero(), slices.Contains(zeroIsDefault(), name); {
-		case zero && !listed && name != "DefaultGroupName": // "" if the build information lacks it
+		case zero && !listed:
 			t.Errorf("WithDefaults leaves %s zero, and it is not listed as one whose default is zero", name)
 		case !zero && listed:
 			t.Errorf("%s is listed as one whose default is zero, but WithDefaults makes it %v", name, v.Field(i))
@@ -149,16 +149,6 @@ func TestWithDefaultsDoesNotChangeTheCallersOptions(t *testing.T) {
 	_ = o.WithDefaults()
 	if !reflect.ValueOf(o).IsZero() {
 		t.Errorf("WithDefaults changed the value it was called on: %+v", o)
-	}
-}
-
-func TestDefaultGroupIsNamedAfterMain(t *testing.T) {
-	t.Parallel()
-	// The main package of this test binary is <module>.test, and .test is cut.
-	switch got := (gocap.Options{}).WithDefaults().DefaultGroupName; got {
-	case "", "cap.queue.github.com/capbus/gocap":
-	default:
-		t.Errorf("DefaultGroupName is %q, want cap.queue.github.com/capbus/gocap", got)
 	}
 }
 

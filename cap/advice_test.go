@@ -12,8 +12,6 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-type lowerCase struct{ id int }
-
 func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 	t.Parallel()
 	plain := subscribe.To("order.*", testrig.Discard[struct{}])
@@ -28,27 +26,17 @@ func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 		sub  subscribe.Subscription
 		msg  any
 	}{
-		{"60 * time.Second", cap.Options{FailedRetryInterval: 60}, plain, nil},
-		{"86400 * time.Second", cap.Options{SucceedMessageExpiredAfter: 24 * 3600}, plain, nil},
-		{"1296000 * time.Second", cap.Options{FailedMessageExpiredAfter: 15 * 24 * 3600}, plain, nil},
 		{"ImmediateRetries to -1", cap.Options{FailedRetryCount: 3, FailedRetryInterval: time.Minute}, plain, nil},
-		{"allows every topic", cap.Options{AllowedReplyTopics: []string{}}, plain, nil},
 		{"turns off MaxInboxBacklog", cap.Options{UseStorageLock: true}, plain, nil},
-		{"patient.#", encrypting("patient*"), plain, nil},
-		{"patient.#", encrypting("patient.>"), plain, nil},
-		{"write=patient.*", encrypting(" patient.*"), plain, nil},
-		{"patient.* and visit.*", encrypting("patient.*, visit.*"), plain, nil},
 		{"write=patient.*", encrypting("prod.patient.*"), plain, nil},
 		{"", encrypting("prod.patient.*", "patient.*", "product.#"), plain, nil},
 		{"audit.#", cap.Options{OptionalTopics: []string{"audit.>"}}, plain, nil},
 		{"reply.#", cap.Options{AllowedReplyTopics: []string{"reply*"}}, plain, nil},
 		{"", cap.Options{AllowedReplyTopics: []string{""}}, plain, nil},
+		{"", cap.Options{AllowedReplyTopics: []string{}}, plain, nil},
 		{"order.#", cap.Options{}, subscribe.To("order.>", testrig.Discard[int]), nil},
 		{"white space", cap.Options{DefaultGroupName: "shop "}, plain, nil},
-		{"30 * time.Second", cap.Options{}, subscribe.To("a", testrig.Discard[int], subscribe.Timeout(30)), nil},
 		{"order.*", cap.Options{}, subscribe.To("order*", testrig.Discard[int]), nil},
-		{"no exported fields", cap.Options{}, subscribe.To("a", testrig.Discard[*lowerCase]), nil},
-		{"no exported fields", cap.Options{}, plain, lowerCase{id: 1}},
 		{"json.RawMessage", cap.Options{}, plain, []byte(`{"ID":1}`)},
 		{"", cap.Options{FailedRetryCount: 3, SucceedMessageExpiredAfter: -1}, plain, struct{}{}},
 		{"", cap.Options{FailedRetryCount: 4, FailedRetryInterval: time.Millisecond}, subscribe.To("a", testrig.Discard[time.Time]), []byte("{binary")},

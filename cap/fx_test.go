@@ -234,7 +234,7 @@ func TestTheSubscriptionsOfTheOptionsAreNotChanged(t *testing.T) {
 	j := testrig.NewJournal()
 	own := make([]subscribe.Subscription, 1, 10)
 	own[0] = subscribe.To("own", j.Handler)
-	opts := cap.Options{Registry: &subscribe.Registry{}, Subscriptions: own}
+	opts := cap.Options{DefaultGroupName: "billing", Registry: &subscribe.Registry{}, Subscriptions: own}
 	app := fxtest.New(t, fx.Supply(opts), adapters(), fx.Provide(cap.Module),
 		cap.Handlers(func() subscribe.Subscription { return subscribe.To("more", j.Handler) }))
 	app.RequireStart().RequireStop()

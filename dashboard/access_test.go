@@ -22,7 +22,7 @@ func TestNewRefusesAnOpenDashboard(t *testing.T) {
 		"nil function":   dashboard.AuthorizerFunc(nil),
 		"no account":     dashboard.BasicAuth(),
 		"empty password": dashboard.BasicAuth(dashboard.Account{Name: "ops", Role: dashboard.Operator}),
-		"no role":        dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "secret"}),
+		"no role":        dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "a long secret"}),
 	} {
 		if _, err := dashboard.New(dashboard.Config{Storage: memstore.New(memstore.Config{}), Authorizer: a}); err == nil || !strings.Contains(err.Error(), "BasicAuth") {
 			t.Errorf("%s: %v", name, err)
@@ -132,14 +132,14 @@ func TestUnknownPageIsNotFound(t *testing.T) {
 			mux := http.NewServeMux()
 			mux.Handle("/admin/bus/", h)
 			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(s.Context(), "GET", "/admin/bus/nosuch?a=/", nil)
-			r.SetBasicAuth("guest", "secret")
+			r.SetBasicAuth("guest", "a long secret")
 			mux.ServeHTTP(w, r)
 			s.wantStatus(w, http.StatusNotFound, "an unknown page")
 		}
 		mux := http.NewServeMux()
 		mux.Handle("/{path...}", s.dashboard)
 		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(s.Context(), "GET", "/nosuch", nil)
-		r.SetBasicAuth("guest", "secret")
+		r.SetBasicAuth("guest", "a long secret")
 		mux.ServeHTTP(w, r)
 		s.wantStatus(w, http.StatusNotFound, "an unknown page at the root")
 	})
@@ -150,7 +150,7 @@ func TestMountPointWithoutASlashRedirects(t *testing.T) {
 	inSite(t, func(s *site) {
 		for _, h := range []http.Handler{s.dashboard, http.StripPrefix("/admin/bus", s.dashboard)} {
 			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(s.Context(), "GET", "/admin/bus", nil)
-			r.SetBasicAuth("guest", "secret")
+			r.SetBasicAuth("guest", "a long secret")
 			if h.ServeHTTP(w, r); w.Header().Get("Location") != "./bus/" {
 				s.Errorf("status %d, location %q", w.Code, w.Header().Get("Location"))
 			}
@@ -170,7 +170,7 @@ func TestUnknownDirectoryIsNotFound(t *testing.T) {
 			"/router/bus/": http.StatusOK,
 		} {
 			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", target, nil)
-			r.SetBasicAuth("guest", "secret")
+			r.SetBasicAuth("guest", "a long secret")
 			mux.ServeHTTP(w, r)
 			s.wantStatus(w, status, target)
 		}

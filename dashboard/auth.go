@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // Role determines what a user may do.
@@ -38,7 +39,10 @@ type AuthorizerFunc func(r *http.Request) User
 // Authorize calls f.
 func (f AuthorizerFunc) Authorize(r *http.Request) User { return f(r) }
 
-// Account is a login of BasicAuth. All its fields are required.
+// minPassword is the only defence against guessing, because BasicAuth does not limit login attempts.
+const minPassword = 12
+
+// Account is a login of BasicAuth. All its fields are required, and Password needs at least 12 characters.
 type Account struct {
 	Name, Password string
 	Role           Role
@@ -87,6 +91,8 @@ func (a Account) problems() (problems []string) {
 	}
 	if a.Password == "" {
 		problems = append(problems, "Password is empty")
+	} else if utf8.RuneCountInString(a.Password) < minPassword {
+		problems = append(problems, fmt.Sprintf("Password has fewer than %d characters, so it could be guessed; generate a longer one", minPassword))
 	}
 	if a.Role != Viewer && a.Role != Operator {
 		problems = append(problems, "Role must be Viewer or Operator")

@@ -27,7 +27,7 @@ func TestModuleShowsTheApplicationsBus(t *testing.T) {
 		fx.Invoke(func(d *dashboard.Dashboard) { mux.Handle("/dashboard/", d) }),
 	).RequireStart().RequireStop()
 	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "/dashboard/instances", nil)
-	r.SetBasicAuth("guest", "secret")
+	r.SetBasicAuth("guest", "a long secret")
 	if mux.ServeHTTP(w, r); !strings.Contains(w.Body.String(), "PID") {
 		t.Errorf("status %d\n%s", w.Code, w.Body)
 	}

@@ -31,8 +31,8 @@ func must(t *testing.T, err error) {
 
 func accounts() dashboard.Authorizer {
 	return dashboard.BasicAuth(
-		dashboard.Account{Name: "ops", Password: "secret", Role: dashboard.Operator},
-		dashboard.Account{Name: "guest", Password: "secret", Role: dashboard.Viewer},
+		dashboard.Account{Name: "ops", Password: "a long secret", Role: dashboard.Operator},
+		dashboard.Account{Name: "guest", Password: "a long secret", Role: dashboard.Viewer},
 	)
 }
 
@@ -113,7 +113,7 @@ func (s *site) publish(o order, opts ...cap.PublishOption) (id string) {
 func (s *site) do(user, method, target string, headers ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequestWithContext(s.Context(), method, "/admin/bus/"+strings.TrimPrefix(target, "./"), nil)
 	if user != "" {
-		r.SetBasicAuth(user, "secret")
+		r.SetBasicAuth(user, "a long secret")
 	}
 	for i := 1; i < len(headers); i += 2 {
 		r.Header.Set(headers[i-1], headers[i])

@@ -20,6 +20,8 @@ const (
 	RunExpired  RunOutcome = "expired"
 	RunReplaced RunOutcome = "replaced"
 	RunNotSent  RunOutcome = "not sent"
+	// RunSkipped stands for occurrences that were due while no instance ran, and were not published.
+	RunSkipped RunOutcome = "skipped"
 	// RunNotStored means that a subscriber is in view, but has not received the message or has deleted it.
 	RunNotStored RunOutcome = "not in the inbox"
 	// RunNotInView means that no database in view has the message or a running subscriber with an inbox.
@@ -34,6 +36,8 @@ type ScheduleRun struct {
 	// Duration is that of the last attempt. If no attempt is recorded, it is the time from the
 	// message's arrival to its success, or 0.
 	Duration time.Duration `json:"duration,omitempty"`
+	// Skipped is the number of occurrences from Time on if the outcome is RunSkipped, or 0 if that is unknown.
+	Skipped int `json:"skipped,omitempty"`
 	// Message is the inbox message, or else the outbox message. It is nil if neither is stored.
 	Message *Message `json:"message,omitempty"`
 }
@@ -52,6 +56,7 @@ func (h ScheduleHistory) Failing() bool {
 	succeeded, expired := "", false
 	for _, r := range h.Runs {
 		switch m := r.Message; {
+		case r.Outcome == RunSkipped:
 		case succeeded != "" && r.MessageID != succeeded:
 			return false
 		case m == nil || r.Outcome == RunNotStored || r.Outcome == RunNotInView:
@@ -67,7 +72,7 @@ func (h ScheduleHistory) Failing() bool {
 	return expired && succeeded == ""
 }
 
-// ScheduleHistories returns the schedules with their last seven occurrences. A name that is not empty
+// ScheduleHistories returns the schedules with their last seven occurrences, and the skipped ones between those. A name that is not empty
 // selects the schedules that have it. It looks for the outcomes in the inboxes of consumers, which
 // should include this operator, and returns the errors of those that it could not read.
 func (o *Operator) ScheduleHistories(ctx context.Context, name string, consumers Services) ([]ScheduleHistory, []ServiceError, error) {
@@ -99,15 +104,19 @@ func (o *Operator) ScheduleHistories(ctx context.Context, name string, consumers
 
 // publishedRuns returns the runs as far as the outbox shows them.
 func (o *Operator) publishedRuns(ctx context.Context, name string) (list []ScheduleHistory, err error) {
-	schedules, recent, err := o.readSchedules(ctx)
+	schedules, states, err := o.readSchedules(ctx)
 	for i, s := range schedules {
 		if name != "" && s.Name != name {
 			continue
 		}
-		runs, err := o.sentRuns(ctx, recent[i])
+		runs, err := o.sentRuns(ctx, states[i].Runs())
 		if err != nil {
 			return nil, err
 		}
+		for _, gap := range states[i].Skipped() {
+			runs = append(runs, ScheduleRun{Time: gap.From, Outcome: RunSkipped, Skipped: gap.Count})
+		}
+		slices.SortStableFunc(runs, func(a, b ScheduleRun) int { return b.Time.Compare(a.Time) })
 		list = append(list, ScheduleHistory{s, runs})
 	}
 	return list, err
@@ -151,6 +160,9 @@ func (o *Operator) receivedRuns(ctx context.Context, list []ScheduleHistory) (fo
 	found.byMessage = map[string][]ScheduleRun{}
 	for _, h := range list {
 		for _, run := range h.Runs {
+			if run.Outcome == RunSkipped {
+				continue
+			}
 			l, err := o.List(ctx, Filter{Box: Received, MessageID: run.MessageID}, Page{})
 			if err != nil {
 				return found, err

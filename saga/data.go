@@ -1,7 +1,6 @@
 package saga
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -35,7 +34,7 @@ func (c fieldChecker) check(t reflect.Type) error {
 		return c.check(t.Elem())
 	case reflect.Struct:
 		if jsonbody.EncodesItself(t) {
-			return checkInheritedEncoder(t)
+			return jsonbody.CheckInheritedEncoder(t)
 		}
 		return c.checkMembers(t, t, map[member]bool{}, map[reflect.Type]bool{})
 	}
@@ -71,33 +70,6 @@ func (c fieldChecker) checkMembers(outer, t reflect.Type, names map[member]bool,
 }
 
 func isSkipped(f reflect.StructField) bool { return f.Tag.Get("json") == "-" }
-
-// checkInheritedEncoder finds a struct such as struct{time.Time; Cents int}, which is
-// encoded as its embedded field alone.
-func checkInheritedEncoder(t reflect.Type) error {
-	var embedded []reflect.Type
-	var others []string
-	for f := range t.Fields() {
-		if f.Anonymous && jsonbody.EncodesItself(f.Type) {
-			embedded = append(embedded, f.Type)
-		} else if f.IsExported() && !isSkipped(f) {
-			others = append(others, f.Name)
-		}
-	}
-	for _, inner := range embedded {
-		if zero := encodeZero(inner); len(others) > 0 && zero != nil && bytes.Equal(zero, encodeZero(t)) {
-			return fmt.Errorf("%s is encoded as its embedded %s, so field %s would be lost; name the embedded field", t, inner, others[0])
-		}
-	}
-	return nil
-}
-
-// encodeZero returns nil if the type's own encoder fails.
-func encodeZero(t reflect.Type) (encoded []byte) {
-	defer func() { _ = recover() }()
-	encoded, _ = json.Marshal(reflect.New(t).Interface())
-	return encoded
-}
 
 // encodeData fails for a value that would be different when it is read again, such as one
 // whose type encodes but does not decode itself.

@@ -26,9 +26,10 @@ func Example() {
 	}}
 
 	bus, err := cap.New(cap.Options{
-		Storage:   memstore.New(memstore.Config{}),
-		Transport: memqueue.New(memqueue.Config{}),
-		Logger:    slog.New(slog.DiscardHandler),
+		DefaultGroupName: "shop",
+		Storage:          memstore.New(memstore.Config{}),
+		Transport:        memqueue.New(memqueue.Config{}),
+		Logger:           slog.New(slog.DiscardHandler),
 		Subscriptions: []subscribe.Subscription{
 			checkout.Coordinator(),
 			saga.Participant("stock.reserve", func(_ context.Context, item string) error {

@@ -28,6 +28,7 @@ func Reply[T, R any](topic string, fn func(context.Context, T) (R, error), opts 
 	}
 	s := To(topic, handle, opts...)
 	s.replies = true
+	s.code = codeOf(fn, callSite())
 	return s
 }
 

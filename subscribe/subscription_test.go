@@ -73,7 +73,7 @@ func TestGoodSubscriptionsAreTaken(t *testing.T) {
 	for _, sub := range []subscribe.Subscription{
 		subscribe.To(strings.Repeat("x", 255), nothing, subscribe.Group(strings.Repeat("g", 255)), subscribe.Name(strings.Repeat("n", 255))),
 		subscribe.To("#", nothing),
-		subscribe.To("*.b.#", nothing, subscribe.Concurrency(1), subscribe.Timeout(1), subscribe.FailedRetryCount(1), subscribe.FailedRetryInterval(1)),
+		subscribe.To("*.b.#", nothing, subscribe.Concurrency(1), subscribe.Timeout(time.Millisecond), subscribe.FailedRetryCount(1), subscribe.FailedRetryInterval(time.Millisecond)),
 		subscribe.To("t", nothing, subscribe.With()),
 	} {
 		if err := sub.Validate(); err != nil {

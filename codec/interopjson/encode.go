@@ -46,6 +46,9 @@ func (c Codec) Encode(v any) ([]byte, error) {
 	if err != nil {
 		return nil, clip.Error(err)
 	}
+	if err := jsonbody.CheckLoss(v, body); err != nil {
+		return nil, err
+	}
 	return c.Names.rename(body, structs)
 }
 

@@ -29,7 +29,7 @@ type order struct {
 // serve mounts the dashboard behind a proxy that changes the host and the path prefix.
 func serve(t *testing.T, cfg dashboard.Config) (base string, stop func()) {
 	t.Helper()
-	cfg.Title, cfg.Authorizer = "shop", dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "secret", Role: dashboard.Operator})
+	cfg.Title, cfg.Authorizer = "shop", dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "a-long-secret", Role: dashboard.Operator})
 	if len(cfg.Services) == 0 { // the test of several services checks the default
 		cfg.AnswerTime = testwait.Timeout // a browser can starve the database for seconds
 	}
@@ -44,7 +44,7 @@ func serve(t *testing.T, cfg dashboard.Config) (base string, stop func()) {
 	harness.Must(t, err)
 	proxy := httptest.NewServer(http.StripPrefix("/tools/shop", &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }}))
 	t.Cleanup(proxy.Close)
-	return strings.Replace(proxy.URL, "//", "//ops:secret@", 1) + "/tools/shop/", service.Close
+	return strings.Replace(proxy.URL, "//", "//ops:a-long-secret@", 1) + "/tools/shop/", service.Close
 }
 
 func TestFromFailureToSuccess(t *testing.T) { //nolint:paralleltest // several browsers at once starve the servers

@@ -65,7 +65,7 @@ func TestDashboard(t *testing.T) {
 		operator.request(t, http.MethodPost, pause, http.StatusOK)
 		s.run(0, "audit").has("alice (dashboard) pause 1")
 
-		s.password = "chosen"
+		s.password = "chosen by the operator"
 		viewer := s.dashboard("--read-only", "--hide-bodies")
 		if viewer.Password != "" {
 			t.Error("a password from the environment was printed")

@@ -26,6 +26,16 @@ type KnownGroup struct {
 	Instance    string   `json:"instance"`
 	Topics      []string `json:"topics"` // may be patterns
 	BrokerRetry bool     `json:"broker_retry,omitempty"`
+	Program     string   `json:"program,omitempty"`
+	// Handlers is empty for a group that only relays messages, and in entries of 0.11.0 or earlier.
+	Handlers []KnownHandler `json:"handlers,omitempty"`
+}
+
+// KnownHandler is a subscription of a KnownGroup, with one of its topics.
+type KnownHandler struct {
+	Name  string `json:"name"`
+	Topic string `json:"topic"`
+	Code  string `json:"code"` // a digest of the names of its functions
 }
 
 // Topology records what an instance subscribes to and publishes. It is not safe for concurrent use.
@@ -40,10 +50,11 @@ func NewTopology(store storage.Storage) *Topology {
 	return &Topology{store: store, groups: map[string]KnownGroup{}, written: map[storage.ID]time.Time{}}
 }
 
-// Subscribe adds a topic to a group.
+// Subscribe adds a topic to a group, and the group's Handlers to those that it has.
 func (t *Topology) Subscribe(g KnownGroup, topic string) {
 	g.Topics = t.groups[g.Name].Topics
 	g.Topics = append(g.Topics, topic)
+	g.Handlers = append(t.groups[g.Name].Handlers, g.Handlers...)
 	t.groups[g.Name] = g
 }
 

@@ -42,13 +42,15 @@ func (a *Archive) owe(started time.Time) bool {
 	return true
 }
 
-// archive moves the gaps to a new page if there are too many and none is owed. Otherwise it returns nil.
+// archive moves the older gaps to a new page if there are too many and none is owed. Otherwise it returns nil.
+// The newest stay, because operators see them among the runs.
 func (s *State) archive(v view) *page {
 	if len(s.Gaps) <= maxGaps || s.owedGap() >= 0 || s.Archive.owed() {
 		return nil
 	}
-	p := &page{Gaps: s.Gaps, Earlier: s.Archive}
-	s.Gaps = nil
+	older := len(s.Gaps) - MaxRecent
+	p := &page{Gaps: s.Gaps[:older], Earlier: s.Archive}
+	s.Gaps = s.Gaps[older:]
 	s.Archive.Page = rand.Text()
 	for _, gap := range p.Gaps {
 		s.Archive.Last = latest(s.Archive.Last, lastUntil(v.calendarOf(gap.Timing), gap.From, gap.Before.Add(-time.Nanosecond)))

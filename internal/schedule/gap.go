@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// maxCounted bounds the time for counting a gap, even after the clock has jumped by years.
+const maxCounted = 1_000_000
+
 // Gap holds the occurrences that were skipped after a downtime. After a database outage, a new
 // instance can be first and find no other with a lease. The occurrences are owed as soon as an
 // instance turns out to have been running all along.
@@ -14,6 +17,8 @@ type Gap struct {
 	From   time.Time `json:"from"`   // the first occurrence
 	Before time.Time `json:"before"` // the end, which is not part of the gap
 	Owed   bool      `json:"owed,omitempty"`
+	// Count is the number of occurrences that were skipped, or 0 if that is unknown.
+	Count int `json:"count,omitempty"`
 }
 
 // addGap ignores an empty gap.
@@ -21,6 +26,43 @@ func (s *State) addGap(g Gap) {
 	if g.From.Before(g.Before) {
 		s.Gaps = append(s.Gaps, g)
 	}
+}
+
+// skip adds a gap of which only the last keep occurrences are owed. It returns the part before those, unless that is empty.
+func (s *State) skip(v view, g Gap, keep int) []Gap {
+	owed := Gap{Timing: g.Timing, From: g.Before, Before: g.Before, Owed: true}
+	calendar := v.calendarOf(g.Timing)
+	for ; keep > 0 && g.From.Before(owed.From); keep-- {
+		owed.From = lastUntil(calendar, g.From, owed.From.Add(-time.Nanosecond))
+	}
+	g = v.cutGap(g, owed.From)
+	s.addGap(g)
+	s.addGap(owed)
+	if !g.From.Before(g.Before) {
+		return nil
+	}
+	return []Gap{g}
+}
+
+// cutGap returns the part of a skipped gap before a time, with its count.
+func (v view) cutGap(g Gap, before time.Time) Gap {
+	part := Gap{Timing: g.Timing, From: g.From, Before: before}
+	calendar := v.calendarOf(g.Timing)
+	for at := g.From; at.Before(before); at = calendar.Next(at) {
+		if part.Count++; part.Count > maxCounted {
+			part.Count = 0
+			break
+		}
+	}
+	return part
+}
+
+// Skipped returns the gaps that are not owed and belong to the time of Runs, oldest first.
+func (s *State) Skipped() []Gap {
+	runs := s.Runs()
+	return slices.DeleteFunc(slices.Clone(s.Gaps), func(g Gap) bool {
+		return g.Owed || len(runs) == MaxRecent && g.Before.Before(runs[0].At)
+	})
 }
 
 // recordStart updates FirstStart, and reports whether it has changed. If an instance was cut off before
@@ -63,7 +105,7 @@ func (v view) oweGaps(gaps []Gap, started time.Time) (result []Gap, changed bool
 			changed = true
 		default:
 			if first := v.calendarOf(gap.Timing).Next(started); first.Before(gap.Before) {
-				result = append(result, Gap{Timing: gap.Timing, From: gap.From, Before: first})
+				result = append(result, v.cutGap(gap, first))
 				gap.From = first
 				gap.Owed = true
 				changed = true

@@ -16,7 +16,7 @@ func TestOccurrencesAfterTheStartOfARunningInstanceAreOwed(t *testing.T) {
 	v, gap := view{parse: func(Timing) (Calendar, error) { return hourly{}, nil }}, Gap{From: at(60), Before: at(240)}
 	for started, want := range map[int64][]Gap{
 		30:  {{From: at(60), Before: at(240), Owed: true}},
-		90:  {{From: at(60), Before: at(120)}, {From: at(120), Before: at(240), Owed: true}},
+		90:  {{From: at(60), Before: at(120), Count: 1}, {From: at(120), Before: at(240), Owed: true}},
 		200: {gap},
 		240: {gap},
 	} {

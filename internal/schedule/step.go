@@ -31,6 +31,7 @@ type view struct {
 	started  time.Time // when the instance started
 	first    bool      // no declaration of the instance has been stored yet
 	limit    int       // the most occurrences to publish
+	catchUp  int       // see Declaration.CatchUp
 	// takeover is the longest time in which an instance notices that another has died.
 	takeover time.Duration
 	removed  time.Time // see Scheduler.RunningWithout
@@ -46,14 +47,14 @@ func (v view) calendarOf(t Timing) Calendar {
 }
 
 // step declares the instance's definition, and advances the schedule if that is the one that applies.
-// It returns the scheduled times to publish, and whether the state must be written.
-func (s *State) step(v view) (due []time.Time, changed bool) {
+// It returns the scheduled times to publish, the gaps that it has skipped, and whether the state must be written.
+func (s *State) step(v view) (due []time.Time, skipped []Gap, changed bool) {
 	wasDown := s.KeepOwners(v.live) == 0 && v.first
 	changed = s.declare(v.Definition, v.owner)
 	changed = s.recordStart(v) || changed
 	applies := s.newestLive() == v.Digest
 	if applies && s.Applied != v.Digest {
-		s.apply(v, wasDown)
+		skipped = s.apply(v, wasDown)
 		changed = true
 	}
 	if gaps, owed := v.oweGaps(s.Gaps, v.started); owed {
@@ -62,7 +63,7 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 	}
 	changed = s.Archive.owe(v.started) || changed
 	if !applies {
-		return nil, changed
+		return nil, nil, changed
 	}
 	if s.Next.IsZero() {
 		s.Next = v.calendar.Next(s.Since)
@@ -70,7 +71,7 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 	}
 	if s.Pause == nil {
 		if wasDown {
-			s.skipMissed(v)
+			skipped = append(skipped, s.skipMissed(v)...)
 		}
 		due = s.takeDue(v)
 	}
@@ -78,25 +79,26 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 		due = append(due, v.now)
 		s.RunNow = false
 	}
-	return due, changed || len(due) > 0
+	return due, skipped, changed || len(due) > 0
 }
 
-// skipMissed leaves only the last of the occurrences before the instance's start.
-func (s *State) skipMissed(v view) {
+// skipMissed leaves only the last v.catchUp of the occurrences before the instance's start.
+func (s *State) skipMissed(v view) (skipped []Gap) {
 	first := s.Next
 	if !first.After(s.Since) { // Next is left over from another timing, and is still published
 		first = v.calendar.Next(s.Since)
 	}
 	if first.After(v.started) {
-		return
+		return nil
 	}
 	last := lastUntil(v.calendar, first, v.started)
-	s.addGap(Gap{Timing: v.Timing, From: first, Before: last})
+	skipped = s.skip(v, Gap{Timing: v.Timing, From: first, Before: last}, v.catchUp-1)
 	// Owed gaps can delay last. A timing that applies meanwhile must not start inside this gap.
 	s.Since = last.Add(-time.Nanosecond)
 	if s.Next.Equal(first) {
 		s.Next = last
 	}
+	return skipped
 }
 
 // takeDue returns the oldest occurrences that are due or owed.
@@ -148,27 +150,38 @@ func (s *State) newestLive() (digest string) {
 
 // apply switches to the instance's definition. A different timing has no occurrences in the past, but
 // the first of the old timing that is already due is still published, unless it was missed on purpose.
-// The others become a gap.
-func (s *State) apply(v view, wasDown bool) {
+// The others become a gap. It returns the part of that which is skipped.
+func (s *State) apply(v view, wasDown bool) (skipped []Gap) {
 	old, from := s.Find(s.Applied), s.appliesFrom(v)
 	s.Applied = v.Digest
 	if old != nil && old.Timing == v.Timing {
 		if s.Next.After(from) {
 			s.Since = latest(s.Since, from)
 		}
-		return
+		return nil
 	}
 	if old != nil {
 		second := v.calendarOf(old.Timing).Next(latest(s.Since, s.Next))
-		if wasDown && s.missedOnPurpose(v) {
-			second, s.Next = s.Next, time.Time{}
+		gap := Gap{Timing: old.Timing, From: second, Before: from.Add(time.Nanosecond)}
+		switch {
+		case !wasDown:
+			gap.Owed = true
+			s.addGap(gap)
+		case s.missedOnPurpose(v):
+			gap.From = s.Next
+			s.Next = time.Time{}
+			s.addGap(gap)
+		case s.Pause != nil: // Resume drops the gap, and nothing was missed
+			s.addGap(gap)
+		default:
+			skipped = s.skip(v, gap, v.catchUp-1)
 		}
-		s.addGap(Gap{Timing: old.Timing, From: second, Before: from.Add(time.Nanosecond), Owed: !wasDown})
 	}
 	s.Since = latest(s.Since, from)
 	if next := v.calendar.Next(s.Since); s.Next.IsZero() || s.Next.After(v.now) || next.Before(s.Next) {
 		s.Next = next
 	}
+	return skipped
 }
 
 // missedOnPurpose reports whether the service was running without the schedule when Next was due. It

@@ -40,7 +40,7 @@ func TestSeparateOrdersLetACreationPassAnEarlyUpdate(t *testing.T) {
 	})
 }
 
-func TestNamingTheNewHandlerLeavesTheOldOneItsRetries(t *testing.T) {
+func TestAHandlerThatIsNamedAfterItsTopicKeepsItsRetries(t *testing.T) {
 	t.Parallel()
 	inService(t, func(s *service) {
 		old := s.start(nil, subscribe.To("order", func(context.Context, string) error { return subscribe.RetryAfter(time.Minute, errors.New("declined")) }))
@@ -48,7 +48,7 @@ func TestNamingTheNewHandlerLeavesTheOldOneItsRetries(t *testing.T) {
 		pass(time.Second)
 		s.must(old.Stop(s.Context()))
 		var charged, mailed journal
-		s.start(nil, subscribe.To("order", charged.handle), subscribe.To("order", mailed.handle, subscribe.Name("mail")))
+		s.start(nil, subscribe.To("order", charged.handle, subscribe.Name("order")), subscribe.To("order", mailed.handle, subscribe.Name("mail")))
 		pass(5 * time.Minute)
 		s.wantCalls(&charged, "order 1")
 		s.wantCalls(&mailed)

@@ -41,6 +41,7 @@ func observe(t *testing.T, o cap.Options, subs ...subscribe.Subscription) observ
 		o.Transport = memqueue.New(memqueue.Config{})
 	}
 	o.Registry, o.Logger, o.Subscriptions = &subscribe.Registry{}, slog.New(slog.DiscardHandler), subs
+	o.DefaultGroupName = "test"
 	bus, err := cap.New(o)
 	op, opErr := operator.New(o.Storage, operator.Config{})
 	b := observed{bus, t, op}

@@ -90,14 +90,31 @@ func TestGzipIsExpandedForAHandlerThatCannotTakeIt(t *testing.T) {
 	checkDecoded[string](t, cap.Options{}, body, decoded{handled: body}, subscribe.Codec(transport.Bytes))
 }
 
-func TestBodyThatFillsNoFieldCausesAWarning(t *testing.T) {
+func TestBodyWithoutTheRequiredFieldsCannotBeDecoded(t *testing.T) {
 	t.Parallel()
 	var none cap.Options
-	checkDecoded[testrig.Invoice](t, none, `{"total":5}`, decoded{handled: "{ 0}", warned: "no field of a body matches"})
-	checkDecoded[testrig.Invoice](t, none, ``, decoded{handled: "{ 0}", warned: "an empty body"})
-	checkDecoded[testrig.Invoice](t, none, `{"amount":0}`, decoded{handled: "{ 0}"})
-	checkDecoded[testrig.Invoice](t, none, `{}`, decoded{handled: "{ 0}"})
+	type order struct {
+		testrig.Invoice
+
+		Lines []string
+	}
+	type patch struct {
+		Name *string
+		Age  int `json:"age,omitempty"`
+	}
+	missing := decoded{failed: "pointers or give them omitempty"}
+	checkDecoded[testrig.Invoice](t, none, `{"total":5}`, missing)
+	checkDecoded[*testrig.Invoice](t, none, `{}`, missing)
+	checkDecoded[order](t, none, `{"total":5,"lines":["lamp"]}`, missing)
+	checkDecoded[testrig.Invoice](t, none, ``, decoded{failed: "take a pointer"})
+	checkDecoded[struct{ ID string }](t, none, `null`, decoded{failed: "omitempty"})
+	checkDecoded[struct{ ID string }](t, none, `{"total":5}`, decoded{handled: "{}", warned: "no field of a body matches"})
+
+	checkDecoded[testrig.Invoice](t, none, `{"AMOUNT":0}`, decoded{handled: "{ 0}"})
+	checkDecoded[order](t, none, `{"amount":0,"lines":["lamp"]}`, decoded{handled: "[lamp]"})
 	checkDecoded[*testrig.Invoice](t, none, ``, decoded{handled: "<nil>"})
+	checkDecoded[patch](t, none, `{}`, decoded{handled: "{<nil> 0}"})
+	checkDecoded[patch](t, none, `null`, decoded{handled: "{<nil> 0}"})
 	checkDecoded[struct{}](t, none, `{"total":5}`, decoded{handled: "{}"})
 }
 

@@ -128,7 +128,7 @@ func TestMisuseOfADerivedIDIsAnError(t *testing.T) {
 			err := cap.PublishMany(ctx, nil, out(a))
 			refused("its own name", cap.PublishMany(ctx, nil, out(a)))
 			return err
-		}), subscribe.ToBatch("t", func(ctx context.Context, _ []int) error {
+		}, subscribe.Name("t")), subscribe.ToBatch("t", func(ctx context.Context, _ []int) error {
 			refused("WithCause", cap.PublishMany(ctx, nil, out(a)))
 			return nil
 		}, subscribe.Name("batch")))

@@ -113,8 +113,8 @@ func TestHealthNotesUnroutableTopics(t *testing.T) {
 	})
 }
 
-// TestAGroupThatWasRenamedIsNoted: a new name of the program is one of its default group,
-// and what the old one had would silently wait forever.
+// TestAGroupThatWasRenamedIsNoted: with a new name for its subscription, Start accepts the
+// new group, and what the old one had would silently wait forever.
 func TestAGroupThatWasRenamedIsNoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestAGroupThatWasRenamedIsNoted(t *testing.T) {
 		publishAll(t, old, "t", "m")
 		testrig.Elapse(time.Second)
 		testrig.MustDo(t, old.Stop(t.Context()))
-		r := old.Again(t, cap.Options{UnhandledAfter: time.Minute}, subscribe.To("t", refuse, subscribe.Group("new"))).Started(t)
+		r := old.Again(t, cap.Options{UnhandledAfter: time.Minute}, subscribe.To("t", refuse, subscribe.Group("new"), subscribe.Name("new"))).Started(t)
 		testrig.Elapse(time.Minute) // until the next try
 		if h := r.Health(t.Context()); len(h.Notes) != 0 {
 			t.Errorf("when it is due: %q", h.Notes)

@@ -1,35 +1,66 @@
 package enginetest
 
 import (
-	"slices"
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/subscribe"
 )
 
-func TestAChangeOfGroupIsReported(t *testing.T) {
+func chargeOrder(context.Context, string) error { return nil }
+func shipOrder(context.Context, string) error   { return nil }
+
+func TestAChangeOfGroupIsRefused(t *testing.T) {
 	t.Parallel()
 	type release = []subscribe.Subscription
-	stays, before := subscribe.To("a", alwaysFails), subscribe.To("b", alwaysFails)
-	after := subscribe.To("b", alwaysFails, subscribe.Group("own"))
+	own := subscribe.Group("own")
+	stays, before, after := subscribe.To("a", chargeOrder), subscribe.To("b", chargeOrder), subscribe.To("b", chargeOrder, own)
 	for name, c := range map[string]struct {
 		old, next release
-		reported  bool
+		refused   bool
 	}{
-		"move":            {release{stays, before}, release{stays, after}, true},
-		"rollback":        {release{stays, after}, release{stays, before}, true},
-		"added group":     {release{stays, before}, release{stays, before, after}, false},
-		"another service": {release{stays, before}, release{after}, false},
+		"move":                   {release{stays, before}, release{stays, after}, true},
+		"move of a new function": {release{stays, before}, release{stays, subscribe.To("b", shipOrder, own)}, true},
+		"into an existing group": {release{stays, after}, release{stays, before}, true},
+		"renamed group":          {release{before}, release{after}, true},
+		"renamed, with one more": {release{before}, release{after, subscribe.To("c", shipOrder, own)}, true},
+		"added group":            {release{stays, before}, release{stays, before, after}, false},
+		"another name":           {release{stays, before}, release{stays, subscribe.To("b", chargeOrder, own, subscribe.Name("new"))}, false},
+		"role with fewer topics": {release{stays, before}, release{after}, false},
+		"role with other code":   {release{before}, release{subscribe.To("b", shipOrder, own)}, false},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			notes := testrig.Running(t, cap.Options{}, c.old...).Again(t, cap.Options{}, c.next...).Started(t).Health(t.Context()).Notes
-			if slices.ContainsFunc(notes, func(note string) bool { return strings.Contains(note, "OwnWorkers") }) != c.reported {
-				t.Errorf("%s: the notes are %q", name, notes)
-			}
-		})
+		for _, fate := range []string{"runs", "has stopped", "was killed"} {
+			t.Run(name+"/the old instance "+fate, func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					r := testrig.New(t, cap.Options{})
+					opts, down := interruptible(r, cap.Options{})
+					old := r.Again(t, opts, c.old...).Started(t)
+					testrig.Elapse(10 * time.Second)
+					if fate != "runs" {
+						down.Store(fate == "was killed")
+						_ = old.Stop(t.Context()) // it fails without the database
+						testrig.Elapse(3 * 24 * time.Hour)
+					}
+					next := r.Again(t, cap.Options{}, c.next...)
+					err := next.Start(t.Context())
+					if (err != nil) != c.refused || err != nil && !strings.Contains(err.Error(), "OwnWorkers") {
+						t.Fatalf("Start returned %v", err)
+					}
+					if err != nil {
+						return
+					}
+					if notes := next.Health(t.Context()).Notes; len(notes) > 0 {
+						t.Errorf("the notes are %q", notes)
+					}
+					testrig.MustDo(t, next.Stop(t.Context()))
+				})
+			})
+		}
 	}
 }

@@ -162,7 +162,7 @@ func TestScheduleContinuesWithoutAnExpiredArchive(t *testing.T) {
 		m.downtimes(t, 20)
 		down.Store(false)
 		testrig.Elapse(time.Minute)
-		m.expect(t, func(minute int) bool { return minute%3 == 0 || minute > 17*3 }) // the archive held 17 downtimes
+		m.expect(t, func(minute int) bool { return minute%3 == 0 || minute > 10*3 }) // the archive held 10 downtimes
 	})
 }
 

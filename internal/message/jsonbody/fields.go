@@ -17,8 +17,9 @@ type Field struct {
 	Quoted bool // the tag has the option "string"
 
 	GoName  string
-	Depth   int  // the number of embedded structs around it
-	Omitted bool // it may be left out, by omitempty, omitzero or a nil embedded pointer
+	Index   []int // for reflect.Value.FieldByIndex
+	Depth   int   // the number of embedded structs around it
+	Omitted bool  // it may be left out, by omitempty, omitzero or a nil embedded pointer
 }
 
 // Fields returns the fields of a struct and of those embedded in it, shallowest first.
@@ -30,17 +31,18 @@ func Fields(t reflect.Type) (fields []Field) {
 			tag := f.Tag.Get("json")
 			name, options, _ := strings.Cut(tag, ",")
 			inner := Indirect(f.Type)
+			index := slices.Concat(inherited[i].Index, f.Index)
 			embedded := f.Anonymous && inner.Kind() == reflect.Struct
 			switch {
 			case tag == "-" || !f.IsExported() && !embedded:
 			case !embedded || name != "":
 				fields = append(fields, Field{
 					Name: cmp.Or(name, f.Name), Type: f.Type, Tagged: name != "", Quoted: strings.Contains(options, "string"),
-					GoName: f.Name, Depth: inherited[i].Depth, Omitted: inherited[i].Omitted || strings.Contains(options, "omit"),
+					GoName: f.Name, Index: index, Depth: inherited[i].Depth, Omitted: inherited[i].Omitted || strings.Contains(options, "omit"),
 				})
 			case !slices.Contains(structs, inner):
 				structs = append(structs, inner)
-				inherited = append(inherited, Field{Depth: inherited[i].Depth + 1, Omitted: inherited[i].Omitted || inner != f.Type})
+				inherited = append(inherited, Field{Index: index, Depth: inherited[i].Depth + 1, Omitted: inherited[i].Omitted || inner != f.Type})
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func TestTheBodyIsDecodedIntoTheHandlersType(t *testing.T) {
 		var anything any
 		var raw *transport.Message
 		r := running(t, nil,
-			subscribe.To("order", func(_ context.Context, o order) error { value = o; return nil }),
+			subscribe.To("order", func(_ context.Context, o order) error { value = o; return nil }, subscribe.Name("order")),
 			subscribe.To("order", func(_ context.Context, o *order) error { pointer = o; return nil }, subscribe.Name("pointer")),
 			subscribe.To("order", func(_ context.Context, v any) error { anything = v; return nil }, subscribe.Name("any")),
 			subscribe.To("order", func(_ context.Context, m *transport.Message) error { raw = m; return nil }, subscribe.Name("raw")),
@@ -84,9 +84,9 @@ func TestAnEmptyBodyIsNull(t *testing.T) {
 					t.Errorf("got %+v, want nil", o)
 				}
 				return nil
-			}),
-			subscribe.To("t", func(_ context.Context, o order) error {
-				if runs.Add(1); o.ID != 0 {
+			}, subscribe.Name("pointer")),
+			subscribe.To("t", func(_ context.Context, o struct{ ID *int }) error {
+				if runs.Add(1); o.ID != nil {
 					t.Errorf("got %+v, want the zero value", o)
 				}
 				return nil

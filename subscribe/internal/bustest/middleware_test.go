@@ -272,7 +272,7 @@ func TestTheCodecOfASubscription(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
 		r := running(t, nil,
-			subscribe.To("t", seen.handler("json "), subscribe.FailedRetryCount(1)),
+			subscribe.To("t", seen.handler("json "), subscribe.Name("t"), subscribe.FailedRetryCount(1)),
 			subscribe.To("t", seen.handler("bytes "), subscribe.Name("bytes"), subscribe.Codec(transport.Bytes)),
 			subscribe.To("t", seen.handler("upper "), subscribe.Name("upper"), subscribe.Codec(upper{})))
 		r.send("t", "1", `"a"`)

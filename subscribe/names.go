@@ -1,0 +1,40 @@
+package subscribe
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+)
+
+// errNoGroup also names the group that a deployed service without DefaultGroupName has, whose queue it must keep.
+func errNoGroup(s Subscription) error {
+	err := fmt.Errorf("subscription %s has no group; set Options.DefaultGroupName to a name that no other service has", s)
+	info, ok := debug.ReadBuildInfo()
+	if !ok || info.Path == "" || info.Path == "command-line-arguments" {
+		return err
+	}
+	return fmt.Errorf("%w, or to %q if the service is already deployed without one", err, "cap.queue."+info.Path)
+}
+
+// checkNames refuses an unnamed handler beside a named one of its topic. Waiting messages are stored under the
+// default name, so they would go to whichever handler a release leaves unnamed.
+func (c *routeBuilder) checkNames(subs []Subscription) error {
+	groupOf := func(s Subscription) string {
+		s.group = cmp.Or(s.group, c.DefaultGroup)
+		return s.ownGroup()
+	}
+	var errs []error
+	for _, s := range subs {
+		storesUnderTopic := s.name == "" && s.order.name == "" && s.groupSuffix() == ""
+		isNamedSibling := func(other Subscription) bool {
+			return other.name != "" && other.topic == s.topic && groupOf(other) == groupOf(s)
+		}
+		if storesUnderTopic && slices.ContainsFunc(subs, isNamedSibling) {
+			errs = append(errs, fmt.Errorf("subscription %s shares its topic with another handler, so it needs a name; the handler that is "+
+				"already deployed without one must get subscribe.Name(%.255q), or it loses its waiting messages", s, s.topic))
+		}
+	}
+	return errors.Join(errs...)
+}
