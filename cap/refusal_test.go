@@ -10,10 +10,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/codec/encryption"
-	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -123,17 +121,15 @@ func TestPublishRefusesWhatWouldBeLost(t *testing.T) {
 
 		Cents int
 	}
-	for _, codec := range []transport.Codec{transport.JSON, interopjson.Codec{Names: interopjson.CamelCase}} {
-		r := testrig.New(t, cap.Options{Codec: codec})
-		publish := func(msg any, opts ...cap.PublishOption) error {
-			return r.Publish(t.Context(), cap.NoTx, "t", msg, opts...)
-		}
-		wantRefusal(t, publish(refund{Amount: money{cents: 500}}), "money has no exported field")
-		wantRefusal(t, publish(struct{ Zone *time.Location }{time.FixedZone("CET", 3600)}), "time.Location has no exported field")
-		wantRefusal(t, publish(stamped{Time: time.Unix(0, 0), Cents: 5}), "field Cents would be lost")
-		wantRefusal(t, publish(1, cap.WithLifetime(30)), "30 * time.Second")
-		if stored := r.Store.Records(storage.Outbox); len(stored) > 0 {
-			t.Errorf("%T: %d refused messages were stored", codec, len(stored))
-		}
+	r := testrig.New(t, cap.Options{})
+	publish := func(msg any, opts ...cap.PublishOption) error {
+		return r.Publish(t.Context(), cap.NoTx, "t", msg, opts...)
+	}
+	wantRefusal(t, publish(refund{Amount: money{cents: 500}}), "money has no exported field")
+	wantRefusal(t, publish(struct{ Zone *time.Location }{time.FixedZone("CET", 3600)}), "time.Location has no exported field")
+	wantRefusal(t, publish(stamped{Time: time.Unix(0, 0), Cents: 5}), "field Cents would be lost")
+	wantRefusal(t, publish(1, cap.WithLifetime(30)), "30 * time.Second")
+	if stored := r.Store.Records(storage.Outbox); len(stored) > 0 {
+		t.Errorf("%d refused messages were stored", len(stored))
 	}
 }

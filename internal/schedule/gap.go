@@ -49,7 +49,8 @@ func (v view) cutGap(g Gap, before time.Time) Gap {
 	part := Gap{Timing: g.Timing, From: g.From, Before: before}
 	calendar := v.calendarOf(g.Timing)
 	for at := g.From; at.Before(before); at = calendar.Next(at) {
-		if part.Count++; part.Count > maxCounted {
+		part.Count++
+		if part.Count > maxCounted {
 			part.Count = 0
 			break
 		}
