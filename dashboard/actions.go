@@ -62,6 +62,8 @@ func bulkAction(op *operator.Operator, a operator.Action) (bulkFunc, error) {
 
 func (r *request) action() operator.Action { return operator.Action(r.Form.Get("action")) }
 
+func (r *request) includesOvertaken() bool { return r.Form.Get("overtaken") == "yes" }
+
 // apply is the only route that changes anything.
 func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	op, group := r.service.op.As(cmp.Or(r.user.Name, "unnamed user")+" (dashboard)"), r.Form.Get("group")
@@ -119,6 +121,9 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 			run = op.RunNow
 		}
 		result, err = run(ctx, f.Box, r.Form["id"]...)
+		if err == nil && result.Done == 0 && result.Overtaken > 0 {
+			return r.redirect(query(r.Form).Link("confirm"))
+		}
 		next = r.link("message", "box", f.Box.String(), "id", id)
 	default:
 		return d.applyBulk(ctx, r, op)
@@ -132,14 +137,15 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	return r.redirect(next)
 }
 
-// applyBulk changes at most the number of messages or sagas that the user has confirmed, and no newer ones.
+// applyBulk changes at most the number of messages or sagas that the user has confirmed, and none that are newer or have changed.
 // It replies once the change has an audit entry, or else when the change has finished.
 func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Operator) error {
-	run, err := parseBulkChange(op, r, "action", "most", "through", "repeat_effects", "for_group")
+	run, err := parseBulkChange(op, r, "action", "most", "through", "repeat_effects", "for_group", "overtaken")
 	if err != nil {
 		return err
 	}
 	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes", ForGroup: r.Form.Get("for_group"), Through: r.Form.Get("through")}
+	b.ConfirmOvertaken = r.includesOvertaken()
 	if limit := r.Form.Get("most"); limit != "all" {
 		if b.Most, err = strconv.Atoi(limit); err != nil || b.Most < 1 {
 			return badRequest(`most must be the confirmed number of messages, or "all"`)

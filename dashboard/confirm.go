@@ -21,6 +21,8 @@ type confirmPage struct {
 	Filter query
 	// Continue links to the page that counts on, if the count is unfinished.
 	Continue string
+	// IncludesOvertaken means that a retry was counted with the messages that a later one has overtaken.
+	IncludesOvertaken bool
 }
 
 // Resends reports whether the change is a replay of published messages.
@@ -43,13 +45,13 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}
-	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "through"}
+	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken"}
 	op, _ := r.service.scanner(ctx, r)
 	run, err := parseBulkChange(op, r, notFilter...)
 	if err != nil {
 		return err
 	}
-	p := confirmPage{Action: r.action(), Filter: query{}}
+	p := confirmPage{Action: r.action(), Filter: query{}, IncludesOvertaken: r.includesOvertaken()}
 	for name, values := range query(r.Form).without(notFilter...) {
 		if values[0] != "" {
 			p.Filter[name] = values
@@ -60,7 +62,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	}
 	p.Through = cmp.Or(p.Through, r.Form.Get("through"))
 	next := []string{"after", p.Next, "through", p.Through}
-	for name, sum := range map[string]*int{"counted": &p.Done, "skipped": &p.Refused, "due": &p.AlreadyDue} {
+	for name, sum := range map[string]*int{"counted": &p.Done, "skipped": &p.Refused, "due": &p.AlreadyDue, "late": &p.Overtaken} {
 		earlier, err := r.earlierCount(name)
 		if err != nil {
 			return err
@@ -80,7 +82,7 @@ func (r *request) preview(ctx context.Context, run bulkChange) (operator.Result,
 	defer stop()
 	var partial operator.Result
 	start := time.Now()
-	b := operator.Bulk{DryRun: true, After: r.Form.Get("after")}
+	b := operator.Bulk{DryRun: true, After: r.Form.Get("after"), ConfirmOvertaken: r.includesOvertaken()}
 	b.Progress = operator.ProgressFunc(func(soFar operator.Result) {
 		advanced := soFar.Next != "" && soFar.Next != b.After
 		if advanced && time.Since(start) > previewTime && !r.Form.Has("exact") {

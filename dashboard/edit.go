@@ -11,11 +11,12 @@ import (
 )
 
 type editPage struct {
-	Message *operator.Message
-	Digest  string
-	Text    string
-	Problem string
-	Diff    []textdiff.Part // set if the page asks for confirmation
+	Message   *operator.Message
+	Digest    string
+	Text      string
+	Problem   string
+	Diff      []textdiff.Part // set if the page asks for confirmation
+	Overtaken bool            // the retry needs a confirmation of its own
 }
 
 // Encoded returns the text in a form that no browser changes.
@@ -45,6 +46,7 @@ func (d *Dashboard) readEdit(ctx context.Context, r *request) (m *operator.Messa
 		return nil, e, err
 	}
 	e.Digest = r.Form.Get("digest")
+	e.ConfirmOvertaken = r.includesOvertaken()
 	switch {
 	case r.Method != http.MethodPost:
 		e = operator.Edit{Digest: m.BodyDigest(), Body: m.Body}
@@ -74,8 +76,20 @@ func (d *Dashboard) edit(ctx context.Context, r *request) error {
 		return renderStatus(d, r, http.StatusBadRequest, "edit", p)
 	default:
 		p.Diff = textdiff.Summary(string(m.Body), p.Text)
+		if p.Overtaken, err = isOvertaken(ctx, r.service.op, m); err != nil {
+			return err
+		}
 	}
 	return render(d, r, "edit", p)
+}
+
+func isOvertaken(ctx context.Context, op *operator.Operator, m *operator.Message) (bool, error) {
+	ids, err := parseIDs([]string{m.ID})
+	if err != nil {
+		return false, err
+	}
+	planned, err := op.RetryMatching(ctx, operator.Filter{Box: operator.Received, IDs: ids}, operator.Bulk{DryRun: true})
+	return planned.Overtaken > 0, err
 }
 
 func (d *Dashboard) applyEdit(ctx context.Context, r *request, op *operator.Operator) (operator.Result, error) {

@@ -39,7 +39,7 @@ type Message struct {
 	FailedAt    time.Time `json:"failed_at,omitzero"`    // of the last attempt, if Retrying or Failed
 	SucceededAt time.Time `json:"succeeded_at,omitzero"` // if Succeeded
 	DueAt       time.Time `json:"due_at,omitzero"`       // zero: nothing more is due
-	ExpiresAt   time.Time `json:"expires_at,omitzero"`   // set in final states, unless Held
+	ExpiresAt   time.Time `json:"expires_at,omitzero"`   // zero: it does not expire
 
 	Owned       bool `json:"owned"`        // an instance has it
 	OwnerLiving bool `json:"owner_living"` // the owner's lease is valid; otherwise it will be taken over
@@ -54,3 +54,6 @@ type Message struct {
 	// EncryptionKeyID is the id of the key if Body is encrypted. encryption.Cipher.Open decrypts it.
 	EncryptionKeyID string `json:"encryption_key_id,omitempty"`
 }
+
+// Finished reports whether the message has succeeded, or has failed permanently and does not hold its key.
+func (m *Message) Finished() bool { return m.State == Succeeded || m.State == Failed && !m.Held }

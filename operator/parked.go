@@ -1,9 +1,12 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/transport"
@@ -74,9 +77,21 @@ func (o *Operator) RetryParked(ctx context.Context, group, messageID string) (Re
 	})
 }
 
+// parkedPrefix begins the Result.Through of parked messages. Their number follows.
+const parkedPrefix = "parked."
+
+func parseParkedCount(through string) (count int, valid bool) {
+	text, found := strings.CutPrefix(through, parkedPrefix)
+	count, err := strconv.Atoi(text)
+	return count, through == "" || found && err == nil && count >= 0
+}
+
 // RetryAllParked is RetryParked for the messages that are parked when it begins, so one that fails
 // again is not retried twice. After an error no message is lost, but some may be both returned and
 // still parked.
+//
+// A broker's queue has no positions, so Bulk.Through stands for its first messages. If fewer are parked than the dry
+// run has found, others may have taken their place. None is retried then, and all count in Result.Changed.
 func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Result, error) {
 	if err := o.checkParkedGroup(group); err != nil {
 		return Result{}, err
@@ -84,20 +99,24 @@ func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Re
 	if b.Most < 0 {
 		return Result{}, fmt.Errorf("operator: %s: %w: %w", ActionUnpark, ErrInvalid, b.validate(Filter{}))
 	}
-	if b.Through != "" {
-		return Result{}, fmt.Errorf("operator: %s: %w: parked messages have no position for Bulk.Through; use Bulk.Most", ActionUnpark, ErrInvalid)
+	counted, valid := parseParkedCount(b.Through)
+	if !valid {
+		return Result{}, fmt.Errorf("operator: %s: %w: Bulk.Through is %.50q; it must be the Result.Through of a dry run", ActionUnpark, ErrInvalid, b.Through)
 	}
-	most, err := o.cfg.Parking.CountParked(ctx, group)
+	parked, err := o.cfg.Parking.CountParked(ctx, group)
 	if err != nil {
 		return Result{}, fmt.Errorf("operator: parked messages of %s: %w", group, err)
 	}
-	if b.Most > 0 {
-		most = min(most, b.Most)
-	}
+	most := min(parked, cmp.Or(b.Most, parked), cmp.Or(counted, parked))
 	if b.DryRun {
-		return Result{Done: most}, nil
+		return Result{Done: most, Through: parkedPrefix + strconv.Itoa(parked)}, nil
 	}
 	return o.audited(ctx, ActionUnpark, fmt.Sprintf("group=%q", group), func(r *Result, checkpoint func()) error {
+		if parked < counted {
+			r.Refused = most
+			r.Changed = most
+			return nil
+		}
 		returned := func(n int) {
 			r.Done += n
 			checkpoint()

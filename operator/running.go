@@ -20,7 +20,7 @@ func (o *Operator) MarkRunning(ctx context.Context, messages ...*Message) error 
 }
 
 func (o *Operator) mayBeRunning(m *Message) bool {
-	due := m.ExpiresAt.IsZero() && !m.Held && time.Until(m.DueAt) <= 0
+	due := !m.Finished() && !m.Held && time.Until(m.DueAt) <= 0
 	return due && m.OwnerLiving && m.Service == o.service
 }
 

@@ -195,3 +195,25 @@ func TestAConfirmedRetryLeavesNewerSagasAlone(t *testing.T) {
 	want(t, "the retry", 2, 0)(d.RetrySagas(t.Context(), "", "", confirmed))
 	want(t, "its repetition", 0, 0)(d.RetrySagas(t.Context(), "", "", confirmed))
 }
+
+func TestAConfirmedRetryLeavesSagasThatHaveChangedSinceItsCount(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	d.putSaga(t, sagastate.Saga{Name: "checkout", ID: "older"}, sagastate.Call{Op: sagastate.Compensate})
+	d.putStuck(t, 3, "checkout", "stuck")
+	counted, err := d.RetrySagas(t.Context(), "", "", operator.Bulk{DryRun: true})
+	must(t, err)
+	for id, retries := range map[string]int{"older": 0, "stuck0": 1} {
+		d.inSagaTx(t, func(store sagastore.Store, tx storage.Tx) error {
+			return store.Change(t.Context(), tx, "checkout", id, func(s *sagastate.Saga) error {
+				s.Steps[0].InFlight().Stuck = true
+				s.Steps[0].InFlight().Retries = retries
+				return nil
+			})
+		})
+	}
+	r, err := d.RetrySagas(t.Context(), "", "", operator.Bulk{Most: counted.Done, Through: counted.Through})
+	if err != nil || r.Done != 2 || r.Changed != 2 || r.Refusals[0].ID != "older" || r.Refusals[1].ID != "stuck0" {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 )
 
 func TestAConfirmedChangeEndsAtTheLastCountedMessage(t *testing.T) {
@@ -40,4 +42,147 @@ func TestAConfirmedChangeEndsAtTheLastCountedMessage(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (d *fixture) settle(t *testing.T, list []storage.ID, o storage.Outcome) {
+	t.Helper()
+	for _, o.ID = range list {
+		_, err := d.member.Settle(t.Context(), o)
+		must(t, err)
+	}
+}
+
+func TestAConfirmedChangeLeavesMessagesThatHaveChangedSinceItsCount(t *testing.T) {
+	t.Parallel()
+	retry := storage.Outcome{Kind: storage.Retry, After: time.Hour}
+	for name, c := range map[string]struct {
+		outcome storage.Outcome
+		state   operator.State
+		change  func(*operator.Operator, context.Context, operator.Filter, operator.Bulk) (operator.Result, error)
+	}{
+		"retry":   {failure(), operator.Failed, (*operator.Operator).RetryMatching},
+		"requeue": {failure(), operator.Failed, (*operator.Operator).RequeueMatching},
+		"delete":  {failure(), operator.Failed, (*operator.Operator).DeleteMatching},
+		"replay":  {success(), operator.Succeeded, (*operator.Operator).Replay},
+		"run now": {retry, operator.Retrying, (*operator.Operator).RunNowMatching},
+		"give up": {retry, operator.Retrying, (*operator.Operator).GiveUpMatching},
+		"erase":   {retry, operator.Retrying, (*operator.Operator).EraseMatching},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { // no time passes between the count and what precedes and follows it
+				d := newFixture(t)
+				older := d.publish(t, 10, "older", 0)
+				d.settle(t, d.publish(t, 20, "counted", 0), c.outcome)
+				counted, err := c.change(d.Operator, t.Context(), stateIs(c.state), operator.Bulk{DryRun: true})
+				must(t, err)
+				d.settle(t, older, c.outcome)
+				r, err := c.change(d.Operator, t.Context(), stateIs(c.state), operator.Bulk{Most: counted.Done, Through: counted.Through, ConfirmReplay: true})
+				if err != nil || r.Done != 20 || r.Changed != 10 {
+					t.Errorf("%d done and %d changed, %v", r.Done, r.Changed, err)
+				}
+				left, err := d.List(t.Context(), stateIs(c.state), operator.Page{})
+				if err != nil || len(left.Messages) != 10 || left.Messages[0].Topic != "older" {
+					t.Errorf("%d messages are left, %v", len(left.Messages), err)
+				}
+			})
+		})
+	}
+}
+
+// racingStore calls before just ahead of a change.
+type racingStore struct {
+	storage.Storage
+
+	before func()
+}
+
+func (s racingStore) Change(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
+	s.before()
+	return s.Storage.Change(ctx, a, f)
+}
+
+func TestTheStatementLeavesAMessageThatChangesAfterItsListing(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	list := d.failed(t, 2, "t")
+	failAgain := func() {
+		want(t, "retry", 1, 0)(d.Retry(t.Context(), operator.Published, list[0].String()))
+		_, err := d.member.TakeOver(t.Context(), storage.Query{IDs: list[:1]})
+		must(t, err)
+		d.settle(t, list[:1], failure())
+	}
+	op, err := operator.New(racingStore{d.store, failAgain}, operator.Config{})
+	must(t, err)
+	counted, err := op.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{DryRun: true})
+	must(t, err)
+	want(t, "delete", 1, 1)(op.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{Through: counted.Through}))
+}
+
+func TestMessagesThatTheCountHasRefusedAreNotDeleted(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t, operator.Received)
+	held := h.add("k", storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(false)})
+	calling := h.add("", storage.Outcome{Kind: storage.Fail, After: time.Hour, Callback: true})
+	h.add("", failure())
+	failed := operator.Filter{Box: h.box, States: []operator.State{operator.Failed}}
+	counted, err := h.DeleteMatching(t.Context(), failed, operator.Bulk{DryRun: true})
+	want(t, "count", 1, 2)(counted, err)
+	want(t, "give up", 1, 0)(h.GiveUp(t.Context(), h.box, held.String()))
+	_, err = h.owner.Settle(t.Context(), storage.Outcome{ID: calling, Kind: storage.CallbackDone})
+	must(t, err)
+	want(t, "delete", 1, 2)(h.DeleteMatching(t.Context(), failed, operator.Bulk{Most: counted.Done, Through: counted.Through}))
+}
+
+func TestAContinuedCountKeepsTheTimeOfItsStart(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	older := d.publish(t, 1, "t", 0)
+	d.failed(t, 700, "t")
+	var next string
+	progress := operator.ProgressFunc(func(soFar operator.Result) { next = soFar.Next })
+	want(t, "start", 700, 0)(d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{DryRun: true, Progress: progress}))
+	d.settle(t, older, failure())
+	rest, err := d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{DryRun: true, After: next})
+	want(t, "rest", 200, 0)(rest, err)
+	want(t, "delete", 700, 1)(d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{Through: rest.Through}))
+}
+
+func TestFurtherAttemptsDoNotPreventGivingUpANamedMessage(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	f := operator.Filter{Box: operator.Published, IDs: d.publish(t, 1, "t", 0)}
+	counted, err := d.GiveUpMatching(t.Context(), f, operator.Bulk{DryRun: true})
+	must(t, err)
+	d.settle(t, f.IDs, storage.Outcome{Kind: storage.Retry, After: time.Hour})
+	want(t, "give up", 1, 0)(d.GiveUpMatching(t.Context(), f, operator.Bulk{Through: counted.Through}))
+}
+
+// parkedQueue has only the number of its messages.
+type parkedQueue struct {
+	operator.Parking
+
+	parked int
+}
+
+func (*parkedQueue) Groups() []string { return []string{"g"} }
+
+func (q *parkedQueue) CountParked(context.Context, string) (int, error) { return q.parked, nil }
+
+func (q *parkedQueue) RetryAllParked(_ context.Context, _ string, most int, returned func(int)) error {
+	q.parked -= most
+	returned(most)
+	return nil
+}
+
+func TestAConfirmedRetryOfParkedMessagesNeedsAllThatWereCounted(t *testing.T) {
+	t.Parallel()
+	queue := &parkedQueue{parked: 20}
+	op, err := operator.New(newFixture(t).store, operator.Config{Parking: queue})
+	must(t, err)
+	counted, err := op.RetryAllParked(t.Context(), "g", operator.Bulk{DryRun: true})
+	must(t, err)
+	queue.parked += 5
+	want(t, "the retry", 20, 0)(op.RetryAllParked(t.Context(), "g", operator.Bulk{Through: counted.Through}))
+	want(t, "its repetition", 0, 5)(op.RetryAllParked(t.Context(), "g", operator.Bulk{Through: counted.Through}))
 }

@@ -46,3 +46,42 @@ func TestAConfirmationLeavesLaterMessagesAlone(t *testing.T) {
 		s.run(0, "list --state failed").has(later)
 	})
 }
+
+func TestAConfirmationLeavesAMessageThatHasFailedSinceTheCount(t *testing.T) {
+	t.Parallel()
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
+		release := make(chan struct{})
+		reject := func(ctx context.Context, body string) error {
+			if body == "slow" {
+				select {
+				case <-release:
+				case <-ctx.Done():
+				}
+			}
+			return subscribe.Reject(errors.New("declined"))
+		}
+		s := startService(t, kind, newQueue(), harness.Subscribe("placed", reject, subscribe.Concurrency(2)))
+		older := s.publish("placed", "slow")
+		s.waitFor("list --box received", older)
+		counted := s.publish("placed", "quick")
+		s.waitFor("list --state failed", counted)
+
+		user := lateYes{make(chan struct{}), make(chan struct{})}
+		result := make(chan output, 1)
+		go func() { result <- shell{t: t, dsn: s.dsn, terminal: user}.try("delete --all") }()
+		select {
+		case <-user.asked:
+		case o := <-result:
+			t.Fatalf("nothing was asked: %s%s", o.stdout, o.stderr)
+		}
+		close(release)
+		s.waitFor("list --state failed", older)
+		close(user.answer)
+		(<-result).has("Deleted 1 failed message", "Changed since the count, and left alone: 1 message")
+		left := s.run(0, "list --state failed")
+		if !left.contains(older) || left.contains(counted) {
+			t.Errorf("these are left:\n%s", left.stdout)
+		}
+	})
+}

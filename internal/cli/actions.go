@@ -6,13 +6,18 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
+const overtakenUsage = "retry a message even if a later one with its key has run, whose effect it can overwrite"
+
 func isErased(m *operator.Message) bool { return m.Erased }
 
 func (a *app) retryCommand() *cobra.Command {
-	return a.changeCommand(&change{
+	c := &change{
 		verb: "retry", pastTense: "Retried", states: []operator.State{operator.Failed}, apply: (*operator.Operator).RetryMatching,
 		skips: isErased,
-	}, "Give permanently failed messages all their attempts again", "--group billing --error timeout")
+	}
+	cmd := a.changeCommand(c, "Give permanently failed messages all their attempts again", "--group billing --error timeout")
+	cmd.Flags().BoolVar(&c.overtaken, "overtaken", false, overtakenUsage)
+	return cmd
 }
 
 func (a *app) cancelCommand() *cobra.Command {

@@ -36,6 +36,7 @@ type change struct {
 	filter           operator.Filter
 	limit            int
 	all, dryRun, yes bool
+	overtaken        bool     // see operator.Bulk.ConfirmOvertaken
 	services         []string // those of several databases that the plan changes
 }
 
@@ -92,6 +93,8 @@ type changeResult struct {
 	Done       int                `json:"done"`
 	Refused    int                `json:"refused"`
 	AlreadyDue int                `json:"already_due,omitempty"`
+	Changed    int                `json:"changed,omitempty"`
+	Overtaken  int                `json:"overtaken,omitempty"`
 	Refusals   []operator.Refusal `json:"refusals,omitempty"`
 	AuditError string             `json:"audit_error,omitempty"`
 }
@@ -100,6 +103,8 @@ func (r *changeResult) add(part operator.Result) {
 	r.Done += part.Done
 	r.Refused += part.Refused
 	r.AlreadyDue += part.AlreadyDue
+	r.Changed += part.Changed
+	r.Overtaken += part.Overtaken
 	r.Refusals = append(r.Refusals, part.Refusals...)
 	r.AuditError = cmp.Or(r.AuditError, part.AuditError)
 }
@@ -121,6 +126,7 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 		return a.printChange(c, planned)
 	}
 	if !c.yes && (len(ids) == 0 || c.warning != "") {
+		a.noteOvertaken(planned.Overtaken)
 		if err := a.confirm(ctx, c, planned.Done); err != nil {
 			return err
 		}
@@ -133,7 +139,8 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 		result := s.planned
 		if s.planned.Done > 0 {
 			// Most and Through keep the change to what was confirmed, even if more match by now.
-			result, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, Through: s.planned.Through, ConfirmReplay: true, Progress: progress})
+			confirmed := operator.Bulk{Most: s.planned.Done, Through: s.planned.Through, ConfirmReplay: true, ConfirmOvertaken: c.overtaken, Progress: progress}
+			result, err = c.apply(s.db.Operator, ctx, s.filter, confirmed)
 		}
 		total.add(withPlannedRefusals(result, s.planned))
 		if err != nil {
@@ -148,9 +155,16 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 
 // withPlannedRefusals adds the refusals of the dry run to a change that stopped before reaching them.
 func withPlannedRefusals(result, planned operator.Result) operator.Result {
-	if result.Refused < planned.Refused {
-		result.Refused = planned.Refused
-		result.Refusals = planned.Refusals
+	others := func(r operator.Result) int { return r.Refused - r.Changed - r.Overtaken }
+	mostOthers := max(others(result), others(planned))
+	result.Changed = max(result.Changed, planned.Changed)
+	result.Overtaken = max(result.Overtaken, planned.Overtaken)
+	result.Refused = mostOthers + result.Changed + result.Overtaken
+	for _, refusal := range planned.Refusals {
+		listed := slices.ContainsFunc(result.Refusals, func(r operator.Refusal) bool { return r.ID == refusal.ID })
+		if !listed && len(result.Refusals) < result.Refused {
+			result.Refusals = append(result.Refusals, refusal)
+		}
 	}
 	result.AlreadyDue = max(result.AlreadyDue, planned.AlreadyDue)
 	return result
@@ -168,7 +182,7 @@ func (a *app) plan(ctx context.Context, all *services, c *change, ids []string) 
 	progress := a.progress(time.Second, func(done int) string { return fmt.Sprintf("Counted %d…", total.Done+done) })
 	for i := range steps {
 		s := &steps[i]
-		s.planned, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{DryRun: true, Most: max(0, c.limit-total.Done), Progress: progress})
+		s.planned, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{DryRun: true, Most: max(0, c.limit-total.Done), ConfirmOvertaken: c.overtaken, Progress: progress})
 		if err != nil {
 			return nil, total, err
 		}
@@ -255,10 +269,20 @@ func (a *app) printChange(c *change, r changeResult) error {
 	if r.AlreadyDue > 0 {
 		a.notef("Already due, running or waiting behind an earlier message of the key: %s.", plural(r.AlreadyDue, c.noun))
 	}
+	if r.Changed > 0 {
+		a.notef("Changed since the count, and left alone: %s. To count again, repeat the command.", plural(r.Changed, c.noun))
+	}
+	a.noteOvertaken(r.Overtaken)
 	if r.Refused > 0 {
 		return exitf(ExitProblems, "refused %s", plural(r.Refused, c.noun))
 	}
 	return nil
+}
+
+func (a *app) noteOvertaken(count int) {
+	if count > 0 {
+		a.notef("Left out, because a later message of the key has run, or may have: %s. If overwriting its effect does no harm, pass --overtaken.", plural(count, "message"))
+	}
 }
 
 func (a *app) warnOfAuditError(text string) {

@@ -15,11 +15,12 @@ import (
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/util/textdiff"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 )
 
 type editFlags struct {
 	save, file, digest, group string
-	yes, dryRun               bool
+	yes, dryRun, overtaken    bool
 }
 
 func (a *app) editCommand() *cobra.Command {
@@ -39,6 +40,7 @@ The change is refused if the stored body no longer has that digest.`,
 	flags.StringVar(&f.digest, "digest", "", "the SHA-256 of the body that is replaced")
 	flags.StringVar(&f.group, "group", "", "the group, if the message has failed in several")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the difference, and change nothing")
+	flags.BoolVar(&f.overtaken, "overtaken", false, overtakenUsage)
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	cmd.MarkFlagsOneRequired("save", "file")
 	cmd.MarkFlagsMutuallyExclusive("save", "file")
@@ -98,14 +100,25 @@ func (a *app) editBody(ctx context.Context, db database, m *operator.Message, f 
 	if err != nil {
 		return err
 	}
-	edit := operator.Edit{Digest: f.digest, Body: body}
+	edit := operator.Edit{Digest: f.digest, Body: body, ConfirmOvertaken: f.overtaken}
 	if err := edit.Check(m); err != nil {
 		return exitf(ExitProblems, "nothing was changed: %v", err)
 	}
 	a.printDifference(wire.Expanded(m.Body), wire.Expanded(body))
 	c := &change{verb: "edit and retry", pastTense: "Edited and retried", noun: "message", warning: "The old body is not kept."}
-	if f.dryRun {
-		return a.printChange(c, changeResult{DryRun: true, Done: 1})
+	rowID, err := storage.ParseID(m.ID)
+	if err != nil {
+		return err
+	}
+	row := operator.Filter{Box: operator.Received, IDs: []storage.ID{rowID}}
+	planned, err := db.RetryMatching(ctx, row, operator.Bulk{DryRun: true, ConfirmOvertaken: f.overtaken})
+	if err != nil {
+		return err
+	}
+	total := changeResult{DryRun: f.dryRun}
+	if f.dryRun || planned.Overtaken > 0 {
+		total.add(planned)
+		return a.printChange(c, total)
 	}
 	if !f.yes {
 		if err := a.confirm(ctx, c, 1); err != nil {
@@ -116,7 +129,6 @@ func (a *app) editBody(ctx context.Context, db database, m *operator.Message, f 
 	if err != nil {
 		return err
 	}
-	var total changeResult
 	total.add(result)
 	return a.printChange(c, total)
 }

@@ -208,6 +208,10 @@ func (a *app) printState(m *operator.Message) {
 	if m.Edited {
 		note = "edited: an operator has replaced its body; see gocap audit\n" + note
 	}
+	expires := formatTime(m.ExpiresAt)
+	if m.Finished() && m.ExpiresAt.IsZero() {
+		expires = "never"
+	}
 	for _, field := range [][2]string{
 		{"Service", m.Service},
 		{"State", m.State.String()},
@@ -221,7 +225,7 @@ func (a *app) printState(m *operator.Message) {
 		{"Added", formatTime(m.AddedAt)},
 		{"Failed at", formatTime(m.FailedAt)},
 		{"Due", formatTime(m.DueAt)},
-		{"Expires", formatTime(m.ExpiresAt)},
+		{"Expires", expires},
 		{"Failures", nonZero(m.Attempts)},
 		{"Crashes", nonZero(m.Deaths)},
 		{"Last error", m.LastError},

@@ -15,7 +15,7 @@ import (
 func (db database) addWaiting(ctx context.Context, rows []fullMessage) error {
 	counted := sync.OnceValue(func() *operator.Operator { return db.counted(ctx) })
 	for i, m := range rows {
-		if !m.ExpiresAt.IsZero() {
+		if m.Finished() {
 			continue
 		}
 		reasons, err := db.WhyWaiting(ctx, boxOf(m.Message), m.ID)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
@@ -20,8 +21,6 @@ const (
 	headerException = "cap-exception"
 	headerDelay     = "cap-delaytime" // with it, the sent time is the due time
 	sentTimeLayout  = "01/02/2006 15:04:05"
-	// keepFailed is the default of Options.FailedMessageExpiredAfter, and CAP's.
-	keepFailed = 15 * 24 * time.Hour
 )
 
 // message is a row of CAP as one or more of ours.
@@ -63,7 +62,7 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 		m.outcome = storage.Outcome{Kind: storage.Succeed, After: c.Retention}
 	case r.state == "Failed" && r.retries >= c.FailedRetryCount:
 		m.state = storage.StateFailed
-		m.outcome = storage.Outcome{Kind: storage.Fail, Attempt: r.retries, After: keepFailed, Error: cmp.Or(reason, "failed in .NET CAP")}
+		m.outcome = storage.Outcome{Kind: storage.Fail, Attempt: r.retries, After: engine.Policy{}.FailedRetention(), Error: cmp.Or(reason, "failed in .NET CAP")}
 	case r.state == "Failed":
 		m.state = storage.StateRetrying
 		m.outcome = storage.Outcome{Kind: storage.Retry, Attempt: r.retries, Error: cmp.Or(reason, "failed in .NET CAP")}

@@ -27,7 +27,7 @@ func (o OperatorSQL) Control(a storage.Action, keep time.Duration, rows []*stora
 		texts.WriteString(` WHEN ` + o.Add(r.Position.Seq, "bigint") + ` THEN ` + o.Add(control.Of(a, r).Error, "text"))
 	}
 	set := `last_error = CASE seq` + texts.String() + ` END`
-	if c.Ends {
+	if c.Expires {
 		set += `, status = 3, expires_at = ` + o.Timestamp(`(`+o.Micros(o.Now())+` + `+o.Add(MicrosUp(keep), "bigint")+`)`)
 	}
 	if c.FailsNow {

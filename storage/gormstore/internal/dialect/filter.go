@@ -50,13 +50,14 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 		}
 		conds = append(conds, `(`+strings.Join(states, ` OR `)+`)`)
 	}
-	added := func(op string, t time.Time) {
+	bound := func(comparison string, t time.Time) {
 		if !t.IsZero() {
-			conds = append(conds, `added_at `+op+` `+o.Timestamp(o.Add(t.UnixMicro(), "bigint")))
+			conds = append(conds, comparison+` `+o.Timestamp(o.Add(t.UnixMicro(), "bigint")))
 		}
 	}
-	added(`>=`, f.AddedFrom)
-	added(`<`, f.AddedBefore)
+	bound(`added_at >=`, f.AddedFrom)
+	bound(`added_at <`, f.AddedBefore)
+	bound(`updated_at <`, f.UpdatedBefore)
 	return strings.Join(conds, ` AND `)
 }
 
