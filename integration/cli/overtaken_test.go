@@ -53,7 +53,7 @@ func TestARetryDoesNotOverwriteANewerPrice(t *testing.T) {
 		wantPrice(4)
 
 		s.run(3, "retry", old).has("Retried 0", "--overtaken")
-		s.run(3, "retry --all --dry-run --json").has(`"done": 1`, `"overtaken": 2`)
+		s.run(3, "retry --all --dry-run --json").has(`"done":1`, `"overtaken":2`)
 		s.typing("y\n").run(3, "retry --all").has("Retried 1", "or may have: 2 messages")
 		wantPrice(3)
 		s.run(0, "retry --overtaken", old)

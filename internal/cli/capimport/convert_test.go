@@ -2,7 +2,9 @@ package capimport
 
 import (
 	"testing"
+	"time"
 
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -31,4 +33,14 @@ func FuzzParseContent(f *testing.F) {
 			t.Errorf("got %v, %q", headers, body)
 		}
 	})
+}
+
+func TestAnImportedFailureStaysUntilAnOperatorActs(t *testing.T) {
+	t.Parallel()
+	m, err := Config{FailedRetryCount: 50}.convert(storage.Outbox, row{name: "placed", state: "Failed", retries: 50, content: `{"Headers":{"cap-msg-id":"1"}}`})
+	now := time.Now()
+	stored := storage.Row{Record: &storage.Record{Status: storage.Failed, Final: true}, UpdatedAt: now, ExpiresAt: now.Add(m.outcome.After)}
+	if err != nil || m.outcome.Kind != storage.Fail || !stored.KeptForever() {
+		t.Errorf("got %+v, %v", m.outcome, err)
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/storage"
 )
@@ -47,7 +48,7 @@ func (im *importer) correct(ctx context.Context, box storage.Box, m message) err
 		return nil
 	}
 	rows := storage.Filter{Box: box, IDs: stale}
-	if _, err := im.To.Control(ctx, storage.GiveUp, rows, keepFailed); err != nil {
+	if _, err := im.To.Control(ctx, storage.GiveUp, rows, engine.DefaultPatience); err != nil {
 		return err
 	}
 	deleted, err := im.deleteRows(ctx, rows)
