@@ -165,3 +165,12 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestJSONCodecsRefuseAValueThatTheyWouldDrop(t *testing.T) {
+	t.Parallel()
+	type money struct{ text string }
+	for _, codec := range []transport.Codec{transport.JSON, interopjson.Codec{}, interopjson.Codec{Names: interopjson.CamelCase}} {
+		_, err := codec.Encode(struct{ Amount money }{money{"secret"}})
+		wantError(t, err, "money has no exported field")
+	}
+}
