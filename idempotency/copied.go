@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 
+	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/subscribe"
@@ -22,7 +23,7 @@ func checkCopiedID(ctx context.Context, t Tracker, m *transport.Message, key str
 	if byID, _ := MessageID(ctx, m); key != byID {
 		return nil
 	}
-	return t.Once(ctx, scoped(ctx, fmt.Sprintf("body %x of %s", sha256.Sum256(m.Body), key)), func(context.Context) error {
+	return tenantkey.Once(ctx, t, scoped(ctx, fmt.Sprintf("body %x of %s", sha256.Sum256(m.Body), key)), func(context.Context) error {
 		if handled {
 			return nil
 		}

@@ -16,6 +16,10 @@ var (
 // Tracker records processed keys. Keys are non-empty strings of any length, compared as
 // bytes. Retention depends on the implementation. It is safe for concurrent use.
 //
+// The trackers of this module keep the keys of each tenant apart, by the tenant of the context. A key that was
+// processed without a tenant counts for all, and a context without a tenant sees the keys of all. Middleware
+// does the same with any Tracker, by nesting calls of Once for different keys.
+//
 // Only Once is atomic: two callers of HasProcessed can both find a key unprocessed.
 type Tracker interface {
 	// HasProcessed reports whether the key was processed; false while it is in progress.

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/message/envelope"
 	"github.com/capbus/gocap/internal/message/jsonbody"
 	"github.com/capbus/gocap/internal/message/tenant"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -18,7 +19,8 @@ import (
 // Signal ends the wait of a step whose action is Await. The payload has the type that
 // Await names. The signal is a message in tx, which is as for cap.Publish, so any service
 // may send it. It may come before the step's turn, or shortly before the saga's start.
-// Only a step's first signal counts.
+// Only a step's first signal counts. The coordinator fails the message permanently if the saga belongs to
+// another tenant than ctx.
 func (d Definition[D]) Signal(ctx context.Context, bus *cap.Bus, tx cap.Tx, id, step string, payload any) error {
 	if err := d.signal(ctx, bus, tx, id, step, payload); err != nil {
 		return fmt.Errorf("saga %s: signal %.100s to %.255q: %w", d.Name, step, id, err)
@@ -49,10 +51,11 @@ func (d Definition[D]) signal(ctx context.Context, bus *cap.Bus, tx cap.Tx, id, 
 // Abort makes a saga compensate, and does nothing if it does so already. It fails with
 // ErrTooLate after the point of no return, after or beside an action without a compensation,
 // and once every action has succeeded. If such an action is in flight alone, the saga is
-// compensated only if it can still be cancelled; Wait reports which.
+// compensated only if it can still be cancelled; Wait reports which. It fails with ErrOtherTenant if the
+// saga belongs to another tenant than ctx.
 //
 // The bus must be on the coordinator's storage. In a handler, the abort commits with the
-// inbox transaction. Elsewhere it commits at once, so call it outside your own transaction.
+// inbox transaction. Elsewhere, or if ctx has cap.NoTx, it commits at once, so call it outside your own transaction.
 func (d Definition[D]) Abort(ctx context.Context, bus *cap.Bus, id, reason string) error {
 	if err := d.abort(ctx, bus, id, reason); err != nil {
 		return fmt.Errorf("saga %s: abort %.255q: %w", d.Name, id, err)
@@ -69,13 +72,19 @@ func (d Definition[D]) abort(ctx context.Context, bus *cap.Bus, id, reason strin
 	if err = errors.Join(err, checkTarget(bus, id)); err != nil {
 		return err
 	}
-	abort := func(ctx context.Context, tx storage.Tx) error { return store.Abort(ctx, tx, d.Name, id, reason) }
-	if cap.BusFromContext(ctx) == bus {
+	s := session{bus: bus, store: store}
+	abort := func(ctx context.Context, tx storage.Tx) error {
+		if err := s.checkStored(ctx, tx, d.Name, id); err != nil {
+			return err
+		}
+		return store.Abort(ctx, tx, d.Name, id, reason)
+	}
+	if cap.BusFromContext(ctx) == bus && !ctxtx.From(ctx).Declined {
 		if tx, err := storage.TxFromContext(tenant.OfHandler(ctx)); err == nil {
 			return abort(ctx, tx)
 		} else if !errors.Is(err, storage.ErrNoTx) {
 			return err
 		}
 	}
-	return session{bus: bus, store: store}.inTx(ctx, abort)
+	return s.inTx(ctx, abort)
 }

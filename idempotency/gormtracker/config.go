@@ -41,9 +41,8 @@ type Config struct {
 	// error fails the call. By default Once opens a transaction; see TxFromContext.
 	Tx func(ctx context.Context) (any, error)
 
-	// Retention is the age at which Purge deletes a key. Keep it above
-	// Options.FailedMessageExpiredAfter (15 days), during which a failed message can be
-	// requeued. Defaults to 30 days.
+	// Retention is the age at which Purge deletes a key. Keep it above the time for which a duplicate
+	// can arrive, or a failed message may wait for an operator's retry. Defaults to 30 days.
 	Retention time.Duration
 }
 

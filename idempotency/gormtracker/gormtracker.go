@@ -17,6 +17,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
@@ -102,6 +103,9 @@ func (t *Tracker) JoinsTx() bool { return t.tx != nil || t.cfg.Tx != nil }
 
 // HasProcessed implements idempotency.Tracker.
 func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.HasProcessed(ctx, t, key)
+	}
 	c, err := t.conn(ctx, key)
 	if err != nil || t.isRunning(ctx, hashOf(key)) { // in its transaction it would be there
 		return false, err
@@ -127,6 +131,9 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 // MarkAsProcessed implements idempotency.Tracker. It waits for a Once of the key
 // that is in progress.
 func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.MarkAsProcessed(ctx, t, key)
+	}
 	c, err := t.conn(ctx, key)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
@@ -25,6 +26,9 @@ const replyGrace = 500 * time.Millisecond
 // caller's transaction, so roll it back. A nested Once that gets fn's context joins the
 // outer transaction and must not run concurrently with other statements in it.
 func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Context) error) error {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.Once(ctx, t, key, fn)
+	}
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
@@ -64,7 +68,8 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 			_ = await.Error(ctx, replyGrace, c.Rollback)
 		}
 	}()
-	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctxtx.InOnce(ctx), tx, nil, hash, fn) }); err != nil {
+	inOnce := func(ctx context.Context) error { return ctxtx.CallInOnce(ctx, fn) }
+	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctxtx.InOnce(ctx), tx, nil, hash, inOnce) }); err != nil {
 		return err
 	}
 	committing = true

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
@@ -42,6 +43,9 @@ func New(cfg Config) *Tracker {
 
 // HasProcessed implements idempotency.Tracker.
 func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.HasProcessed(ctx, t, key)
+	}
 	if err := t.usable(ctx, key); err != nil {
 		return false, err
 	}
@@ -52,6 +56,9 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 
 // MarkAsProcessed implements idempotency.Tracker.
 func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.MarkAsProcessed(ctx, t, key)
+	}
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
@@ -64,6 +71,9 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 // Once implements idempotency.Tracker. It does not wait: a key in progress is
 // ErrInProgress.
 func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Context) error) error {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.Once(ctx, t, key, fn)
+	}
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
@@ -72,7 +82,7 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	}
 	ok := false
 	defer func() { t.end(key, ok) }() // also when fn panics, or ends its goroutine
-	if err := fn(ctxtx.InOnce(ctx)); err != nil {
+	if err := ctxtx.CallInOnce(ctx, fn); err != nil {
 		return err
 	}
 	ok = true

@@ -24,7 +24,7 @@ type Config struct {
 	Claim time.Duration
 
 	// Retention is how long a processed key is kept, in whole milliseconds. Keep it above
-	// Options.FailedMessageExpiredAfter (15 days). Defaults to 30 days.
+	// the time for which a failed message may wait for an operator's retry. Defaults to 30 days.
 	Retention time.Duration
 }
 

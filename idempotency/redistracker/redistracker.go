@@ -20,6 +20,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/util/await"
 )
@@ -73,6 +74,9 @@ func (t *Tracker) Validate() error { return t.err }
 
 // HasProcessed implements idempotency.Tracker.
 func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.HasProcessed(ctx, t, key)
+	}
 	key = strings.Clone(key) // a command can outlive this call
 	if err := t.usable(ctx, key); err != nil {
 		return false, err
@@ -87,6 +91,9 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 // MarkAsProcessed implements idempotency.Tracker. It restarts the key's retention and
 // does not interrupt a running Once.
 func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.MarkAsProcessed(ctx, t, key)
+	}
 	key = strings.Clone(key) // a command can outlive this call
 	if err := t.usable(ctx, key); err != nil {
 		return err
@@ -102,6 +109,9 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 // context of fn ends before the claim expires. An error after fn has succeeded means
 // that the key may not be recorded, so fn may run again after Config.Claim.
 func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Context) error) error {
+	if tenantkey.Applies(ctx) {
+		return tenantkey.Once(ctx, t, key, fn)
+	}
 	key = strings.Clone(key) // a command can outlive this call
 	if err := t.usable(ctx, key); err != nil {
 		return err
@@ -126,7 +136,7 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 		if err := expired(fctx); err != nil {
 			return err
 		}
-		return fn(ctxtx.InOnce(fctx))
+		return ctxtx.CallInOnce(fctx, fn)
 	})
 }
 

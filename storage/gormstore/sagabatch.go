@@ -54,3 +54,14 @@ func (b sagaBatches) UpdateSagas(ctx context.Context, tx storage.Tx, records []s
 		return nil
 	})
 }
+
+func (b sagaBatches) ReadDuplicate(ctx context.Context, tx any, key storage.SagaKey) (content []byte, err error) {
+	err = b.s.inSagaTx(ctx, tx, func(ctx context.Context, tx dialect.Conn) error {
+		found, err := dialect.ReadAll[[]byte](ctx, tx, b.s.sagaSQL().Duplicate(key))
+		if len(found) > 0 {
+			content = found[0]
+		}
+		return err
+	})
+	return content, err
+}

@@ -53,3 +53,14 @@ func (b sagaBatches) UpdateSagas(ctx context.Context, tx storage.Tx, records []s
 		return err
 	})
 }
+
+func (b sagaBatches) ReadDuplicate(ctx context.Context, tx any, key storage.SagaKey) (content []byte, err error) {
+	err = b.s.inSagaTx(ctx, "read saga", tx, func(ctx context.Context) error {
+		found, err := find[saga](ctx, b.s.sagas, bson.M{"_id": sagaIDOf(key)}, byID())
+		if len(found) > 0 {
+			content = found[0].Content
+		}
+		return err
+	})
+	return content, err
+}

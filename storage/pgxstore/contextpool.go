@@ -122,7 +122,7 @@ func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	if err != nil {
 		return nil, err
 	}
-	tx := &poolTx{Tx: inner, d: p.d, withoutContext: !ctxtx.From(ctx).Declined}
+	tx := &poolTx{Tx: inner, d: p.d, withoutContext: !ctxtx.From(ctx).Declined && options.AccessMode != pgx.ReadOnly}
 	tx.session = txsession.Own(context.WithoutCancel(ctx), tx, level) // in pgx, the context bounds only BEGIN
 	return tx, nil
 }

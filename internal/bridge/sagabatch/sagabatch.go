@@ -31,6 +31,9 @@ type Store interface {
 	LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string, ifLocked IfLocked) (map[string][]byte, error)
 	// UpdateSagas takes at least two records that tx has locked, with distinct keys.
 	UpdateSagas(ctx context.Context, tx storage.Tx, records []storage.SagaRecord) error
+	// ReadDuplicate returns the content of the record that InsertSaga has just found in tx, or nil if it is gone.
+	// It needs no other connection, and no privilege to update.
+	ReadDuplicate(ctx context.Context, tx any, key storage.SagaKey) ([]byte, error)
 }
 
 // OneByOne is the Store of a storage in the same process, where a call for each saga costs little.
@@ -55,6 +58,20 @@ func (o OneByOne) LockSagas(ctx context.Context, tx storage.Tx, name string, ids
 	}
 	return contents, nil
 }
+
+// ReadDuplicate implements Store.
+func (o OneByOne) ReadDuplicate(ctx context.Context, tx any, key storage.SagaKey) ([]byte, error) {
+	return o.Sagas.LockSaga(ctx, callersTx{value: tx}, key)
+}
+
+// callersTx has only Value, which is all that the LockSaga of a built-in storage calls.
+type callersTx struct {
+	storage.Tx
+
+	value any
+}
+
+func (t callersTx) Value() any { return t.value }
 
 // UpdateSagas implements Store.
 func (o OneByOne) UpdateSagas(ctx context.Context, tx storage.Tx, records []storage.SagaRecord) error {

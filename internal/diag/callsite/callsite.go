@@ -16,6 +16,8 @@ import (
 // maxLines leaves room for the frames of a library that isLibrary does not know.
 const maxLines = 12
 
+const unknownLine = "unknown"
+
 // Stack is a call stack. It is comparable.
 type Stack [64]uintptr
 
@@ -37,6 +39,12 @@ func Warn(ctx context.Context, notes *advice.Notes, msg string, attrs ...slog.At
 // Caller returns the innermost line of the application.
 func (s *Stack) Caller() string { return s.lines()[0] }
 
+// Line is Caller, and reports whether the stack has such a line.
+func (s *Stack) Line() (line string, known bool) {
+	line = s.Caller()
+	return line, line != unknownLine
+}
+
 // lines returns the application's lines, innermost first. The result is never empty.
 func (s *Stack) lines() []string {
 	var lines []string
@@ -49,7 +57,7 @@ func (s *Stack) lines() []string {
 		}
 	}
 	if len(lines) == 0 {
-		return []string{"unknown"}
+		return []string{unknownLine}
 	}
 	return lines
 }

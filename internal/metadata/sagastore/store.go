@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -57,6 +58,23 @@ func (s Store) Get(ctx context.Context, name, id string) (*sagastate.Saga, error
 // Lock is Get, and locks the saga until tx ends.
 func (s Store) Lock(ctx context.Context, tx storage.Tx, name, id string) (*sagastate.Saga, error) {
 	content, err := s.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})
+	if err != nil {
+		return nil, err
+	}
+	if content == nil {
+		return nil, sagastate.ErrNotFound
+	}
+	return decode(content)
+}
+
+// Duplicate returns the saga that InsertSaga has just found in tx, or sagastate.ErrNotFound. With a custom
+// storage, it finds only a committed one.
+func (s Store) Duplicate(ctx context.Context, tx any, name, id string) (*sagastate.Saga, error) {
+	batches := builtin.SagaBatches(s.SagaStore)
+	if batches == nil {
+		return s.Get(ctx, name, id)
+	}
+	content, err := batches.ReadDuplicate(ctx, tx, storage.SagaKey{Name: name, ID: id})
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ type SagaSyntax struct {
 	OnConflict  string // makes an INSERT skip an existing key
 	ForUpdate   string
 	NoWait      string // follows ForUpdate; set if inserting a duplicate locks the existing record
+	ForShare    string // set if only a locking read sees a record that is newer than the snapshot, as an INSERT does
 	PreferIndex string // a condition that keeps a cached plan from scanning the table
 	DeleteLimit bool   // DELETE takes a LIMIT
 	// StatusRange makes a later page select its status as a range. Given an equality, MariaDB can
@@ -108,6 +109,11 @@ func (s SagaSQL) Insert(records ...storage.SagaRecord) Query {
 // Lock selects and locks the content of a record.
 func (s SagaSQL) Lock(k storage.SagaKey) Query {
 	return s.byKey(`SELECT content FROM ` + s.Syntax.Table + s.whereKey(k) + s.Syntax.ForUpdate)
+}
+
+// Duplicate selects the content of a record that Insert has found.
+func (s SagaSQL) Duplicate(k storage.SagaKey) Query {
+	return s.byKey(`SELECT content FROM ` + s.Syntax.Table + s.whereKey(k) + s.Syntax.ForShare)
 }
 
 // Update changes a record.
