@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -25,7 +26,7 @@ func tenantSaga() saga.Definition[string] {
 	}}
 }
 
-// The saga passes through another tenant's signal, a timeout, a failed compensation and its repair.
+// The saga passes through a signal without a tenant, a timeout, a failed compensation and its repair.
 func TestEveryMessageOfASagaHasItsTenant(t *testing.T) {
 	t.Parallel()
 	for _, tenant := range []string{"acme", ""} {
@@ -54,7 +55,7 @@ func TestEveryMessageOfASagaHasItsTenant(t *testing.T) {
 			other := cap.ContextWithTenant(t.Context(), "other")
 			op, opErr := bus.Operator()
 			_, err := def.Start(cap.ContextWithTenant(t.Context(), tenant), bus, cap.NoTx, "1", "data")
-			if err := errors.Join(opErr, err, def.Signal(other, bus, cap.NoTx, "1", "approve", "yes")); err != nil {
+			if err := errors.Join(opErr, err, def.Signal(t.Context(), bus, cap.NoTx, "1", "approve", "yes")); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Second)
@@ -80,4 +81,60 @@ func TestStartRefusesATenantThatItCannotCarry(t *testing.T) {
 			t.Errorf("got %v, want an error with %q", err, want)
 		}
 	}
+}
+
+func TestAnotherTenantsSagaIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		def := tenantSaga()
+		bus := captest.NewWith(t, func(o *cap.Options) {
+			o.TenantHeader = "tenant"
+			o.AllowUnroutable = true
+		}, def.Coordinator())
+		acme := cap.ContextWithTenant(t.Context(), "acme")
+		other := cap.ContextWithTenant(t.Context(), "other")
+		want := func(what string, err, wanted error) {
+			t.Helper()
+			if !errors.Is(err, wanted) {
+				t.Errorf("%s: %v, want %v", what, err, wanted)
+			}
+		}
+		_, err := def.Start(acme, bus, cap.NoTx, "7", "secret")
+		want("the first Start", err, nil)
+		_, err = def.Start(other, bus, cap.NoTx, "7", "")
+		want("Start", err, saga.ErrOtherTenant)
+		_, err = def.StartWithHeaders(t.Context(), bus, cap.NoTx, "7", "", map[string]string{"tenant": "other"})
+		want("StartWithHeaders", err, saga.ErrOtherTenant)
+		state, err := def.Get(other, bus, "7")
+		want("Get", err, saga.ErrOtherTenant)
+		waited, err := def.Wait(other, bus, "7")
+		want("Wait", err, saga.ErrOtherTenant)
+		if state.Data != "" || waited.Data != "" || state.Status != "" {
+			t.Errorf("the other tenant has got %+v and %+v", state, waited)
+		}
+		want("Abort", def.Abort(other, bus, "7", "no"), saga.ErrOtherTenant)
+		want("Signal", def.Signal(other, bus, cap.NoTx, "7", "approve", "yes"), nil)
+		time.Sleep(10 * time.Second)
+
+		op, err := bus.Operator()
+		want("Operator", err, nil)
+		failed, err := op.List(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Page{})
+		if err != nil || len(failed.Messages) != 1 || !strings.Contains(failed.Messages[0].LastError, saga.ErrOtherTenant.Error()) {
+			t.Errorf("the signal has not failed: %+v, %v", failed, err)
+		}
+		for _, ctx := range []context.Context{acme, t.Context()} {
+			if started, err := def.Start(ctx, bus, cap.NoTx, "7", ""); started || err != nil {
+				t.Errorf("a repeated Start returns %t, %v", started, err)
+			}
+			if state, err := def.Get(ctx, bus, "7"); err != nil || state.Data != "secret" || state.Status != saga.Running || len(state.Steps[1].Calls) > 0 {
+				t.Errorf("the saga has changed: %+v, %v", state, err)
+			}
+		}
+		want("the owner's Abort", def.Abort(acme, bus, "7", "no"), nil)
+
+		_, err = def.Start(t.Context(), bus, cap.NoTx, "8", "")
+		want("Start without a tenant", err, nil)
+		_, err = def.Get(other, bus, "8")
+		want("Get of a saga without a tenant", err, nil)
+	})
 }

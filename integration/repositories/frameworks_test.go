@@ -3,7 +3,6 @@ package repositories
 import (
 	"context"
 	"errors"
-	"regexp"
 	"testing"
 
 	"gorm.io/gorm"
@@ -12,18 +11,8 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 )
 
-// loggedCaller counts the warnings whose attribute "caller" is a line of the file.
-func (s *site) loggedCaller(file string, want int) {
-	s.Helper()
-	log := s.log.String()
-	if got := regexp.MustCompile(`caller=[^=]*/`+file+`:\d+`).FindAllString(log, -1); len(got) != want {
-		s.Errorf("want %d warnings with a caller in %s:\n%s", want, file, log)
-	}
-}
-
-func TestPublishInATransactionWithoutTheContextIsLogged(t *testing.T) {
+func TestPublishInATransactionWithoutTheContextIsRefused(t *testing.T) {
 	t.Parallel()
-	const warning = "begun without the context"
 	eachPool(t, func(s *site, following, _ pool) {
 		s.start()
 		publish := func(ctx, begin context.Context, n int) error {
@@ -39,19 +28,7 @@ func TestPublishInATransactionWithoutTheContextIsLogged(t *testing.T) {
 		s.commits("with the context", func(ctx context.Context) error { return publish(ctx, ctx, 1) }, 1)
 		s.handle("run", func(ctx context.Context) error { return publish(ctx, cap.ContextWithTx(ctx, cap.NoTx), 1) })
 		s.expect("intended", "", 1)
-		s.logged(warning, 0)
-
-		for range 2 {
-			s.handle("run", func(ctx context.Context) error {
-				first := publish(ctx, unrelated, 1)
-				second := publish(ctx, unrelated, 2)
-				return errors.Join(first, second)
-			})
-			s.expect("two callers of one helper", "", 1, 2)
-		}
-		s.logged(warning, 2)
-		s.logged("see=docs/frameworks.md", 2)
-		s.loggedCaller("frameworks_test.go", 2)
+		s.fails("mistake", begunWithoutContext, func(ctx context.Context) error { return publish(ctx, unrelated, 1) })
 	})
 }
 

@@ -2,6 +2,7 @@ package repositories
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"reflect"
@@ -31,9 +32,10 @@ func (s *site) logged(words string, want int) {
 	}
 }
 
-func TestTransactionWithoutTheContextIsLogged(t *testing.T) {
+const begunWithoutContext = "begun without the context"
+
+func TestWriteInATransactionWithoutTheContextIsRefused(t *testing.T) {
 	t.Parallel()
-	const warning = "begun without the context"
 	eachPool(t, func(s *site, following, _ pool) {
 		tracker := gormtracker.New(s.gorm, gormtracker.Config{})
 		harness.Must(s.T, tracker.Migrate(s.Context()))
@@ -60,20 +62,42 @@ func TestTransactionWithoutTheContextIsLogged(t *testing.T) {
 		s.commits("tracker", func(ctx context.Context) error {
 			return tracker.Once(ctx, "key", func(context.Context) error { return nil })
 		})
-		s.logged(warning, 0)
-
-		separate("mistake", s.Context(), write, 1)
-		separate("same line", s.Context(), write, 1)
-		s.logged(warning, 1)
-		s.loggedCaller("pools_test.go", 1)
-		s.handle("run", func(ctx context.Context) error {
-			return s.gorm.Transaction(func(tx *gorm.DB) error { return tx.WithContext(ctx).Create(&item{1}).Error })
+		s.commits("read only", func(ctx context.Context) error {
+			tx, err := s.sql.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true}) //nolint:contextcheck // that is the case
+			if err != nil {
+				return err
+			}
+			var n int
+			return errors.Join(tx.QueryRowContext(ctx, "SELECT sign(1)").Scan(&n), tx.Commit())
 		})
-		s.expect("gorm", "", 1)
-		s.loggedCaller("ordinary_test.go", 1)
-		if harness.Mentions(s.bus.Health(s.Context()).Notes, warning) {
-			s.Error("Health lists the warning")
+
+		var calls atomic.Int64
+		s.fails("ignored", begunWithoutContext, func(ctx context.Context) error {
+			calls.Add(1)
+			tx, err := following.begin(s.Context()) //nolint:contextcheck // that is the mistake
+			if err != nil {
+				return err
+			}
+			_ = write(ctx, tx)
+			return tx.commit(ctx)
+		})
+		if n := calls.Load(); n != 1 {
+			s.Errorf("the handler was called %d times", n)
 		}
+		save := func(ctx context.Context) error {
+			return s.gorm.Transaction(func(tx *gorm.DB) error { return tx.WithContext(ctx).Create(&item{1}).Error })
+		}
+		s.fails("gorm", "ordinary_test.go:", save)
+
+		committed := make(chan context.Context, 1)
+		s.handle("run", func(ctx context.Context) error {
+			committed <- context.WithoutCancel(ctx)
+			return cap.AfterCommit(ctx, func(ctx context.Context) { committed <- ctx })
+		})
+		outlived := <-committed
+		<-committed
+		harness.Must(s.T, save(outlived))
+		s.expect("after the commit", "", 1)
 	})
 }
 

@@ -23,6 +23,7 @@ func sagaCases() []testCase {
 	return []testCase{
 		{"saga/records", "Sagas returns the committed records that match. InsertSaga of an existing key leaves the transaction usable.", with(sagaRecords)},
 		{"saga/lock", "LockSaga returns the latest content, and blocks other calls for the record until the transaction ends.", with(sagaLock)},
+		{"saga/duplicate", "A built-in storage reads the record that has made an insert a duplicate.", with(sagaDuplicate)},
 		{"saga/batches", "A built-in storage locks and updates several sagas as it does one.", with(sagaBatches)},
 	}
 }
@@ -115,6 +116,27 @@ func sagaLock(e *env, s storage.SagaStore) {
 	if got := e.sagas(s, storage.SagaQuery{Status: "completed"}); got != "a++++" {
 		e.Errorf("after four updates: %q", got)
 	}
+}
+
+func sagaDuplicate(e *env, s storage.SagaStore) {
+	batches := builtin.SagaBatches(s)
+	if batches == nil {
+		return
+	}
+	first := e.begin()
+	e.insertSaga(s, first, e.saga("committed"), true)
+	e.must(first.Commit(), "commit")
+	tx := e.begin()
+	e.insertSaga(s, tx, e.saga("own"), true)
+	for _, id := range []string{"committed", "own"} {
+		r := e.saga(id)
+		r.Content = []byte("duplicate")
+		e.insertSaga(s, tx, r, false)
+		if content, err := batches.ReadDuplicate(e.op(), tx.Value(), r.SagaKey); err != nil || string(content) != id {
+			e.Errorf("the record %s has %q: %v", id, content, err)
+		}
+	}
+	e.must(tx.Commit(), "commit")
 }
 
 // A bus would hide a failure of these calls, by running each message alone.

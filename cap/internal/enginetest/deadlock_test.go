@@ -250,3 +250,69 @@ func TestQuickConflictsOfSlowHandlersCauseNoTurns(t *testing.T) {
 		})
 	}
 }
+
+// postgresDeadlock is the error of a deadlock's victim on PostgreSQL.
+type postgresDeadlock struct{}
+
+func (postgresDeadlock) Error() string    { return "deadlock detected" }
+func (postgresDeadlock) SQLState() string { return "40P01" }
+func (postgresDeadlock) Unwrap() error    { return storage.ErrConflict }
+
+func TestConflictsThatTurnsCannotEndFreeTheirWorkers(t *testing.T) {
+	t.Parallel()
+	for name, conflict := range map[string]error{"own conflict": storage.ErrConflict, "deadlock": postgresDeadlock{}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				const workers = 16
+				j := testrig.NewJournal()
+				r := testrig.Running(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, n string) error {
+					if n == "good" {
+						return j.Handler(ctx, n)
+					}
+					testrig.Pause(time.Second)
+					return conflict
+				}, subscribe.Concurrency(workers)))
+				testrig.PublishNumbers(t, r, "t", workers, 0)
+				testrig.Elapse(time.Second)
+				testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "good"))
+				testrig.Elapse(18 * time.Second)
+				j.Is(t)
+				testrig.Elapse(30 * time.Second) // with 30 turns for each message, it would wait for eight minutes
+				j.Is(t, "good")
+			})
+		})
+	}
+}
+
+// Its rivals may have the turns of other instances. Each pause is random, so the test looks at the longest of many.
+func TestTheVictimOfADeadlockPausesInItsTurn(t *testing.T) {
+	t.Parallel()
+	for conflict, pauses := range map[error]bool{postgresDeadlock{}: true, storage.ErrConflict: false} {
+		synctest.Test(t, func(t *testing.T) {
+			const messages = 40
+			var longest time.Duration
+			var conflicted time.Time
+			succeeded := make(chan time.Duration)
+			handler := conflictingTwice(func(context.Context, string) error {
+				if conflicted.IsZero() {
+					conflicted = time.Now()
+					return conflict
+				}
+				paused := time.Since(conflicted)
+				conflicted = time.Time{}
+				succeeded <- paused
+				return nil
+			})
+			r := testrig.Running(t, cap.Options{}, subscribe.To("t", handler, subscribe.Concurrency(1)))
+			for n := range messages {
+				testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", strconv.Itoa(n)))
+				longest = max(longest, <-succeeded)
+				testrig.Elapse(2 * time.Second) // the success no longer counts as progress
+			}
+			if paused := longest > 2*time.Second; paused != pauses || longest > 11*time.Second {
+				t.Errorf("the longest pause after %q was %s", conflict, longest)
+			}
+		})
+	}
+}

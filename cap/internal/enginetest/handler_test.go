@@ -296,7 +296,7 @@ func TestInTxRollsBackOnErrorAndPanic(t *testing.T) {
 	}
 }
 
-func TestInTxInAHandlerIsATransactionOfItsOwn(t *testing.T) {
+func TestInTxWithNoTxInAHandlerIsATransactionOfItsOwn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := testrig.NewJournal()
@@ -305,7 +305,8 @@ func TestInTxInAHandlerIsATransactionOfItsOwn(t *testing.T) {
 			if err := cap.Publish(ctx, nil, "nested", "in the inbox transaction"); err != nil {
 				return err
 			}
-			err := r.InTx(ctx, func(ctx context.Context, _ cap.Tx) error { return cap.Publish(ctx, nil, "nested", "in its own") })
+			separate := cap.ContextWithTx(ctx, cap.NoTx)
+			err := r.InTx(separate, func(ctx context.Context, _ cap.Tx) error { return cap.Publish(ctx, nil, "nested", "in its own") })
 			return errors.Join(errors.New("no"), err)
 		})).Started(t)
 		if err := outer.Publish(t.Context(), cap.NoTx, "outer", "m"); err != nil {

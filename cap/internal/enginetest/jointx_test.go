@@ -86,7 +86,7 @@ func TestJoinTxAcrossBuses(t *testing.T) {
 	})
 }
 
-func TestNestedInTxWarnsUnlessTheContextSaysNoTx(t *testing.T) {
+func TestNestedInTxIsRefusedUnlessTheContextSaysNoTx(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ inHandler, noTx bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -97,6 +97,9 @@ func TestNestedInTxWarnsUnlessTheContextSaysNoTx(t *testing.T) {
 					ctx = cap.ContextWithTx(ctx, cap.NoTx)
 				}
 				err := r.InTx(ctx, func(ctx context.Context, tx cap.Tx) error { return r.Publish(ctx, tx, "out", "separate") })
+				if err != nil && strings.Contains(err.Error(), "use JoinTx") && strings.Contains(err.Error(), "jointx_test.go") {
+					j.Add("refused")
+				}
 				return subscribe.Reject(errors.Join(err, errUseCase))
 			}
 			r = testrig.Running(t, cap.Options{}, subscribe.To("t", outer), subscribe.To("out", j.Handler))
@@ -106,10 +109,7 @@ func TestNestedInTxWarnsUnlessTheContextSaysNoTx(t *testing.T) {
 				_ = r.InTx(t.Context(), outer)
 			}
 			testrig.Elapse(time.Second)
-			j.Want(t, "separate")
-			if notes := r.Health(t.Context()).Notes; testrig.AnyHas(notes, "jointx_test.go") == c.noTx {
-				t.Errorf("%+v: the notes are %q", c, notes)
-			}
+			j.Is(t, map[bool]string{false: "refused", true: "separate"}[c.noTx])
 		})
 	}
 }

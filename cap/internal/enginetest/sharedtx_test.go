@@ -350,7 +350,7 @@ func TestMiddlewareWithATransactionOfItsOwnKeepsItsBatches(t *testing.T) {
 		runningOnBacklog(t, cap.Options{}, subscribe.ToBatch("t", func(ctx context.Context, batch []string) error {
 			return errors.Join(j.OnCommit(ctx), j.Batches(ctx, batch))
 		}, subscribe.With(around(func(ctx context.Context, _ *cap.Message, next func() error) error {
-			return errors.Join(next(), cap.BusFromContext(ctx).InTx(ctx, func(ctx context.Context, _ cap.Tx) error {
+			return errors.Join(next(), cap.BusFromContext(ctx).InTx(cap.ContextWithTx(ctx, cap.NoTx), func(ctx context.Context, _ cap.Tx) error {
 				_, err := cap.TxFromContext(ctx)
 				return err
 			}))

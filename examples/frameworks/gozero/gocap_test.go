@@ -91,7 +91,7 @@ func TestDuplicateKeysDoNotOpenTheBreaker(t *testing.T) {
 	}
 }
 
-func TestPlainTransactCtxIsLoggedForEachCallSite(t *testing.T) {
+func TestPlainTransactCtxIsRefused(t *testing.T) {
 	t.Parallel()
 	db := servicetest.NewDatabase(t, "mariadb")
 	conn := sqlx.NewSqlConnFromDB(db.ContextSQLDB())
@@ -105,17 +105,17 @@ func TestPlainTransactCtxIsLoggedForEachCallSite(t *testing.T) {
 		subscribe.To("run", func(ctx context.Context, _ int) error {
 			return errors.Join(
 				conn.TransactCtx(ctx, write),
-				conn.TransactCtx(ctx, write),
 				conn.TransactCtx(ctx, publish),
 				demo.FailFirstAttempt(ctx))
 		}, subscribe.FailedRetryCount(2)))
 	servicetest.Must(t, bus.Publish(t.Context(), cap.NoTx, "run", 0))
 	captest.Drain(t, bus)
-	db.Want(4, "SELECT count(*) FROM receipts")
-	db.Want(2, "SELECT count(*) FROM cap_published WHERE name = 'done'")
-	warning := regexp.MustCompile(`begun without the context.* caller=[^=]*/gocap_test.go:.* see=docs/frameworks.md`)
-	if n := len(warning.FindAllString(output.String(), -1)); n != 3 {
-		t.Errorf("%d warnings name this file, want 3:\n%s", n, output)
+	db.Want(0, "SELECT count(*) FROM receipts")
+	db.Want(0, "SELECT count(*) FROM cap_published WHERE name = 'done'")
+	db.Want(1, "SELECT retries FROM cap_received")
+	refusal := regexp.MustCompile(`failed permanently.*begun without the context.*called at .*/gocap_test.go:`)
+	if !refusal.MatchString(output.String()) {
+		t.Errorf("no refusal names this file:\n%s", output)
 	}
 }
 

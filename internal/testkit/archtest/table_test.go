@@ -43,9 +43,10 @@ const (
 const testkit = "internal/testkit/"
 
 const (
-	leaktest = testkit + "leaktest"
-	drivers  = "internal/sqltx/driver/*"
-	nativetx = "internal/sqltx/tx/nativetx"
+	leaktest  = testkit + "leaktest"
+	drivers   = "internal/sqltx/driver/*"
+	tenantkey = "idempotency/internal/tenantkey"
+	nativetx  = "internal/sqltx/tx/nativetx"
 )
 
 // table is the dependency rule. A package belongs to the most exact row, so naming a group
@@ -128,10 +129,12 @@ func table() []row {
 		// the tests of those on databases stand in integration/tracking/.
 		{
 			pkg:      "idempotency",
-			ours:     helpers("subscribe", "transport"),
+			ours:     helpers("subscribe", "transport", tenantkey),
 			testOurs: []string{"idempotency/memtracker", "cap", "cap/captest", "operator", ".", "storage", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"*fx*_test.go"}, mods: []string{modFx}}},
 		},
+
+		{pkg: tenantkey, ours: helpers()},
 
 		{
 			pkg:      "cap/capwm",
@@ -206,6 +209,9 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	case "transport/*":
 		r.ours = append(r.ours, "internal/remoting")
+	}
+	if contract == "idempotency" {
+		r.ours = append(r.ours, tenantkey)
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend",
