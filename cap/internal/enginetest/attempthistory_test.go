@@ -23,7 +23,7 @@ func TestTheHistoryOfAKeptFailureEndsWithItsRow(t *testing.T) {
 	type action func(*operator.Operator, context.Context, operator.Box, ...string) (operator.Result, error)
 	for name, c := range map[string]struct {
 		act        action
-		dropWrites bool // as in a bulk retry, which is faster than the history
+		dropWrites bool // as after a crash
 		kept, gone time.Duration
 	}{
 		"kept":          {kept: 44 * day, gone: 46 * day},
@@ -73,4 +73,38 @@ func TestTheHistoryOfAKeptFailureEndsWithItsRow(t *testing.T) {
 			})
 		})
 	}
+}
+
+// More messages succeed at once than an instance keeps attempts for.
+func TestNoHistoryOutlivesTheRowsOfABulkRetry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const part = 1200
+		var fixed atomic.Bool
+		r := testrig.Running(t, cap.Options{FailedRetryCount: 1}, subscribe.To("t", func(_ context.Context, n string) error {
+			if fixed.Load() && n != "0" {
+				return nil
+			}
+			return errors.New("broken")
+		}))
+		wantHistories := func(want int) {
+			t.Helper()
+			entries, err := r.Store.Entries(t.Context(), storage.EntryQuery{Kind: metadata.Attempts, Limit: 10 * part})
+			if err != nil || len(entries) != want {
+				t.Fatalf("%d histories, want %d: %v", len(entries), want, err)
+			}
+		}
+		for range 2 {
+			testrig.PublishNumbers(t, r, "t", part, 0)
+			testrig.Elapse(time.Minute)
+		}
+		wantHistories(2 * part)
+		fixed.Store(true)
+		testrig.Done(t, 2*part)(r.MustOperator(t).RetryMatching(t.Context(), operator.Filter{Box: operator.Received}, operator.Bulk{}))
+		testrig.Elapse(2 * time.Minute)
+		wantHistories(2 * part)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		time.Sleep(26 * time.Hour)
+		wantHistories(2) // of the messages that have failed again
+	})
 }
