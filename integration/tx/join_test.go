@@ -13,15 +13,11 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/idempotency/memtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/storage/pgxstore"
-	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -198,18 +194,4 @@ func TestAnExpiredMessageKeepsOnlyItsID(t *testing.T) {
 			t.Errorf("the row is %+v", row.Record)
 		}
 	})
-}
-
-func TestATrackerKeepsNoKeyAfterAnIgnoredErrorOfJoinTx(t *testing.T) {
-	t.Parallel()
-	seen := new(harness.Journal)
-	bus := harness.StartBus(t, memstore.New(memstore.Config{}), memqueue.New(memqueue.Config{}),
-		harness.WithSubscriptions(harness.Subscribe("out", seen.Handle), harness.Subscribe("t", func(ctx context.Context, body string) error {
-			if info, _ := cap.InfoFromContext(ctx); info.Attempt == 1 {
-				_ = cap.BusFromContext(ctx).JoinTx(ctx, func(context.Context, cap.Tx) error { return errors.New("failure") })
-			}
-			return cap.Publish(ctx, nil, "out", body)
-		}, subscribe.With(idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.MessageID)))))
-	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "order"))
-	seen.WaitFor(t, []string{"order"})
 }

@@ -285,6 +285,28 @@ func TestConflictsThatTurnsCannotEndFreeTheirWorkers(t *testing.T) {
 	}
 }
 
+// The rivals of these messages succeed on other instances, for a minute.
+func TestTurnsWithoutASuccessDoNotCostTheLastAttempt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const messages = 16
+		j := testrig.NewJournal()
+		free := time.Now().Add(time.Minute)
+		r := testrig.Running(t, cap.Options{FailedRetryCount: 2}, subscribe.To("t", func(ctx context.Context, n string) error {
+			testrig.Pause(time.Second)
+			if time.Now().Before(free) {
+				return storage.ErrConflict
+			}
+			return j.Handler(ctx, n)
+		}, subscribe.Concurrency(messages)))
+		testrig.PublishNumbers(t, r, "t", messages, 0)
+		testrig.Elapse(3 * time.Minute)
+		if n := len(j.All()); n != messages {
+			t.Errorf("%d of %d messages have succeeded", n, messages)
+		}
+	})
+}
+
 // Its rivals may have the turns of other instances. Each pause is random, so the test looks at the longest of many.
 func TestTheVictimOfADeadlockPausesInItsTurn(t *testing.T) {
 	t.Parallel()

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -33,7 +32,7 @@ func (s Store) List(ctx context.Context, q storage.SagaQuery) ([]*sagastate.Saga
 	}
 	sagas := make([]*sagastate.Saga, len(contents))
 	for i, content := range contents {
-		if sagas[i], err = decode(content); err != nil {
+		if sagas[i], err = Decode(content); err != nil {
 			return nil, err
 		}
 	}
@@ -64,24 +63,7 @@ func (s Store) Lock(ctx context.Context, tx storage.Tx, name, id string) (*sagas
 	if content == nil {
 		return nil, sagastate.ErrNotFound
 	}
-	return decode(content)
-}
-
-// Duplicate returns the saga that InsertSaga has just found in tx, or sagastate.ErrNotFound. With a custom
-// storage, it finds only a committed one.
-func (s Store) Duplicate(ctx context.Context, tx any, name, id string) (*sagastate.Saga, error) {
-	batches := builtin.SagaBatches(s.SagaStore)
-	if batches == nil {
-		return s.Get(ctx, name, id)
-	}
-	content, err := batches.ReadDuplicate(ctx, tx, storage.SagaKey{Name: name, ID: id})
-	if err != nil {
-		return nil, err
-	}
-	if content == nil {
-		return nil, sagastate.ErrNotFound
-	}
-	return decode(content)
+	return Decode(content)
 }
 
 // UnfinishedDefinitions returns the definitions of a name that have sagas in progress.
@@ -144,7 +126,8 @@ func Record(s *sagastate.Saga) (storage.SagaRecord, error) {
 	}, err
 }
 
-func decode(content []byte) (*sagastate.Saga, error) {
+// Decode is the reverse of Record.
+func Decode(content []byte) (*sagastate.Saga, error) {
 	s := new(sagastate.Saga)
 	if err := json.Unmarshal(content, s); err != nil {
 		return nil, fmt.Errorf("the stored state of a saga is damaged: %w", err)

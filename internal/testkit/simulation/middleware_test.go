@@ -56,6 +56,10 @@ func (sc *scenario) drawMiddleware(d dice, s *subscription) (drawn []middleware)
 		}
 	}
 	d.Shuffle(len(drawn), func(i, j int) { drawn[i], drawn[j] = drawn[j], drawn[i] })
+	// The transaction is refused behind a tracker whose keys are outside it.
+	if i := slices.Index(drawn, memoryTracker); i >= 0 && slices.ContainsFunc(drawn[i:], middleware.takesTx) {
+		drawn = append(slices.Delete(drawn, i, i+1), memoryTracker)
+	}
 	return drawn
 }
 
@@ -67,7 +71,11 @@ func (sc *scenario) has(s *subscription, anyOf ...middleware) bool {
 }
 
 func (sc *scenario) middlewareTakesTx(s *subscription) bool {
-	return sc.has(s, tenantInTx, safeTenantInTx, opensTx, opensTxLate, audit, joiningTracker, undoingTracker)
+	return slices.ContainsFunc(slices.Concat(sc.middleware, s.middleware), middleware.takesTx)
+}
+
+func (m middleware) takesTx() bool {
+	return slices.Contains([]middleware{tenantInTx, safeTenantInTx, opensTx, opensTxLate, audit, joiningTracker, undoingTracker}, m)
 }
 
 // preventsSharing reports whether the middleware of s can make its messages run one at a time.
