@@ -181,3 +181,30 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 	}
 	return among(into, inserted), nil
 }
+
+// Supersede implements storage.Member.
+func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.Record) (bool, error) {
+	const doing = "replace a failed row in"
+	recs := []*storage.Record{rec}
+	if err := m.s.guardOrder(ctx, m.s.own, storage.Inbox, recs); err != nil {
+		return false, m.failed(doing, err)
+	}
+	if err := m.s.learnTenantColumn(ctx, recs); err != nil {
+		return false, m.failed(doing, err)
+	}
+	defer m.bounds.reset() // the row can commit after later ones of its key
+	inserted := dialect.IDSet{}
+	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
+		clear(inserted)
+		deleted := dialect.IDSet{}
+		o := m.s.operatorSQL(storage.Inbox)
+		if err := o.Change(ctx, tx, "", []storage.ID{failed}, o.Supersedable(failed), deleted); err != nil || !deleted[failed] {
+			return err
+		}
+		return m.insertAll(ctx, tx, recs, inserted)
+	})
+	if err != nil {
+		return false, m.failed(doing, err)
+	}
+	return inserted[rec.ID], nil
+}

@@ -104,3 +104,23 @@ func (m *member) Split(ctx context.Context, unmatched *storage.Record, into ...*
 	}
 	return fresh, nil
 }
+
+// Supersede implements storage.Member.
+func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.Record) (bool, error) {
+	if err := ctx.Err(); err != nil {
+		return false, err
+	}
+	m.s.mu.Lock()
+	defer m.s.mu.Unlock()
+	r := m.t.rows[failed]
+	if r == nil || r.Status != storage.Failed || !r.Final || r.open || string(r.Headers) == storage.ErasedContent {
+		return false, nil
+	}
+	m.t.remove(r)
+	fresh, err := m.accept([]*storage.Record{rec})
+	if err != nil {
+		m.t.insert(r)
+		return false, fmt.Errorf("memstore: supersede %v: %w", r.ID, err)
+	}
+	return len(fresh) > 0, nil
+}

@@ -227,22 +227,37 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 		if len(into) == 0 {
 			return nil, errors.New("no replacement records")
 		}
-		a, err := m.arrivals(ctx, into)
-		if err != nil {
-			return nil, err
-		}
-		var fresh []*message
-		err = inTx(ctx, func() error {
-			fresh = nil
-			removed, err := m.s.remove(ctx, m.box, bson.M{"_id": uuid(row.ID), "version": m.in.Version, "unmatched": exists()})
-			if err != nil || len(removed) == 0 {
-				return err
-			}
-			if fresh, err = m.unknown(ctx, a.docs); err != nil {
-				return err
-			}
-			return m.s.insert(ctx, m.box, fresh)
-		})
-		return a.recordsOf(fresh), err
+		return m.replace(ctx, bson.M{"_id": uuid(row.ID), "version": m.in.Version, "unmatched": exists()}, into)
 	})
+}
+
+// Supersede implements storage.Member.
+func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.Record) (bool, error) {
+	return call(ctx, m.s, "supersede "+failed.String(), func(ctx context.Context) (bool, error) {
+		filter := bson.M{"_id": uuid(failed), "status": storage.Failed, "expires": exists(), "due": missing(), "erased": missing()}
+		fresh, err := m.replace(ctx, filter, []*storage.Record{rec})
+		return err == nil && len(fresh) > 0, err
+	})
+}
+
+// replace deletes the message that matches a filter with its id, if there is one, and then inserts the
+// records that are no duplicates.
+func (m *member) replace(ctx context.Context, filter bson.M, into []*storage.Record) ([]*storage.Record, error) {
+	a, err := m.arrivals(ctx, into)
+	if err != nil {
+		return nil, err
+	}
+	var fresh []*message
+	err = inTx(ctx, func() error {
+		fresh = nil
+		removed, err := m.s.remove(ctx, m.box, filter)
+		if err != nil || len(removed) == 0 {
+			return err
+		}
+		if fresh, err = m.unknown(ctx, a.docs); err != nil {
+			return err
+		}
+		return m.s.insert(ctx, m.box, fresh)
+	})
+	return a.recordsOf(fresh), err
 }

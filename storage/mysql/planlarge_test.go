@@ -88,6 +88,7 @@ func operatorSkipsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB, b stor
 		"Waiting":      func() error { return errorOf(s.Waiting(ctx, b, sqltest.Version, 10)) },
 		"Versions":     func() error { return errorOf(s.Versions(ctx, b, 10)) },
 		"Subscribers":  func() error { return errorOf(s.Subscribers(ctx, sqltest.Version, "g")) },
+		"FindFailed":   func() error { return errorOf(s.FindFailed(ctx, scope, []string{"a", "b"})) },
 		"FindReceived": func() error { return errorOf(s.FindReceived(ctx, scope, []string{"a", "b"})) },
 		"Erase":        func() error { return errorOf(s.Control(ctx, storage.Erase, one, time.Hour)) },
 		"Purge":        func() error { return errorOf(s.Purge(ctx, storage.Purge{Box: b, Version: sqltest.Version, Limit: 10})) },

@@ -1,0 +1,70 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+)
+
+// catchUpWindows is the number of FallbackWindow in which a receiver gets the duplicates that an outage has left.
+// The outbox's are sent after one.
+const catchUpWindows = 4
+
+// GroupsBehind implements processor.Collector.Behind. It judges this bus's groups by its own receivers, and those
+// of other programs on the same tables by their instances' descriptions.
+func (m *Monitor) GroupsBehind(ctx context.Context, c *consumer.Consumer) ([]string, error) {
+	if err := m.Options.Transport.Check(ctx); err != nil { // a shard's receivers do not notice an outage
+		return nil, err
+	}
+	catchUp := catchUpWindows * m.Options.FallbackWindow
+	own := c.ReceivingFor()
+	behind, err := m.groupsWithoutInstance(ctx, catchUp)
+	if errors.Is(err, storage.ErrNoMetadata) && len(own) > 0 {
+		behind = map[string]bool{}
+	} else if err != nil {
+		return nil, err
+	}
+	for group, receiving := range own {
+		delete(behind, group)
+		if receiving < catchUp {
+			behind[group] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(behind)), nil
+}
+
+// groupsWithoutInstance returns the known groups with an inbox that no healthy instance has had for a time.
+func (m *Monitor) groupsWithoutInstance(ctx context.Context, atLeast time.Duration) (map[string]bool, error) {
+	known, err := metadata.Open[metadata.KnownGroup](m.Options.Storage, metadata.KnownGroups).All(ctx)
+	if err != nil {
+		return nil, err
+	}
+	instances, err := metadata.Open[operator.Instance](m.Options.Storage, metadata.Instances).All(ctx)
+	if err != nil {
+		return nil, err
+	}
+	groups := map[string]bool{}
+	for _, g := range known {
+		cleanedHere := g.Version == m.Options.Version || slices.Contains(m.Options.AlsoVersions, g.Version)
+		received := slices.ContainsFunc(instances, func(in operator.Instance) bool {
+			return receives(&in, g) && time.Since(in.StartedAt) >= atLeast
+		})
+		if cleanedHere && !g.BrokerRetry && !received {
+			groups[g.Name] = true
+		}
+	}
+	return groups, nil
+}
+
+func receives(in *operator.Instance, g metadata.KnownGroup) bool {
+	servesVersion := in.Version == g.Version || slices.Contains(in.AlsoVersions, g.Version)
+	hasGroup := slices.ContainsFunc(in.Subscriptions, func(s operator.Subscription) bool { return s.Group == g.Name })
+	return servesVersion && hasGroup && len(in.Problems) == 0 && !slices.Contains(in.Paused, g.Name)
+}
