@@ -14,8 +14,8 @@ import (
 	"github.com/capbus/gocap/storage/internal/control"
 )
 
-// refusedExpires is the default retention of a rejected record.
-const refusedExpires = 15 * 24 * time.Hour
+// refusedExpires is the default retention of a rejected record, which stays until an operator acts.
+const refusedExpires = 100 * 365 * 24 * time.Hour
 
 // Accept implements storage.Member. A record that the database rejects is stored as
 // failed, so that it does not block the others. If that fails too, the error wraps

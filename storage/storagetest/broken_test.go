@@ -25,7 +25,7 @@ func mutants() []mutant {
 		txMutants(), bindMutants(), duplicateMutants(),
 		pollMutants(), nextMutants(), idMutants(), takeOverLimitMutants(),
 		settleMutants(), claimMutants(),
-		inboxMutants(), keyMutants(), faultMutants(), splitWrongMutants(), unmatchedMutants(),
+		inboxMutants(), keyMutants(), faultMutants(), splitWrongMutants(), unmatchedMutants(), supersedeMutants(),
 		lifeMutants(), lockMutants(), destinationMutants(), handlerMutants(), raceMutants(), purgeScopeMutants(),
 		inspectMutants(), operatorMutants(), operateMutants(), restMutants(), restLifeMutants(), restTakeOverMutants(), restInboxMutants(), headMutants(), pendingCheckMutants(),
 	)

@@ -13,6 +13,9 @@ func purgeCases() []testCase {
 		{"purge/callback-pending", why + "A row with a pending failure callback is kept.", purgeCallback},
 		{"purge/limit", why + "It returns the number of rows deleted, so that a full batch is followed by the next at once.", purgeLimit},
 		{"purge/box-and-version", why, purgeScope},
+		{"purge/grace", "Grace spares the rows that have expired more recently than this.", purgeGrace},
+		{"purge/except", "Except spares the inbox rows of these groups, and Within the rows that have expired longer ago than that.", purgeExcept},
+		{"purge/century", why + "A row that stays until an operator acts expires after a century.", purgeCentury},
 	}
 }
 
@@ -114,4 +117,77 @@ func purgeScope(e *env) {
 	e.wantRows("the inbox after a purge of the outbox", e.accept(in, again(received)))
 	e.purged(storage.Inbox, 1)
 	foreign.purged(storage.Outbox, 1)
+}
+
+// expiredIn stores a row of a group that expires at once.
+func (e *env) expiredIn(m storage.Member, group string) *storage.Record {
+	e.Helper()
+	rec := e.deliveries(1, group, "s")[0]
+	e.accept(m, rec)
+	e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: time.Microsecond})
+	return rec
+}
+
+// purgeInbox completes p, and returns the number of deleted rows.
+func (e *env) purgeInbox(p storage.Purge) int {
+	e.Helper()
+	p.Box = storage.Inbox
+	p.Version = e.version
+	p.Limit = 1
+	n, err := e.store.Purge(e.op(), p)
+	e.must(err, "purge")
+	return n
+}
+
+func purgeGrace(e *env) {
+	m := e.join(storage.Inbox)
+	e.expiredIn(m, "g")
+	e.expiredIn(m, "g")
+	e.eventually("a row is purged after its grace", func() bool { return e.purgeInbox(storage.Purge{Grace: 20 * time.Millisecond}) == 1 })
+	if n := e.purgeInbox(storage.Purge{Grace: 14 * 24 * time.Hour}); n != 0 {
+		e.Errorf("purge deleted %d rows within their grace", n)
+	}
+	e.purged(storage.Inbox, 1)
+}
+
+func purgeExcept(e *env) {
+	m := e.join(storage.Inbox)
+	spared := []*storage.Record{e.expiredIn(m, "a"), e.expiredIn(m, "订单")}
+	e.expiredIn(m, "A")
+	e.expiredIn(m, "b")
+	p := storage.Purge{Except: []string{"a", "订单"}, Within: time.Hour}
+	for range 2 {
+		e.eventually("a row behind the spared ones is purged", func() bool { return e.purgeInbox(p) == 1 })
+	}
+	if n := e.purgeInbox(p); n != 0 {
+		e.Errorf("purge deleted %d more rows", n)
+	}
+	e.wantRows("redeliveries to the spared groups", e.accept(m, again(spared[0]), again(spared[1])))
+
+	e.eventually("one of them is purged after a grace", func() bool { return e.purgeInbox(storage.Purge{Grace: 20 * time.Millisecond}) == 1 })
+	e.expiredIn(m, "witness")
+	e.eventually("the other has expired 20 ms ago", func() bool {
+		return e.purgeInbox(storage.Purge{Grace: 20 * time.Millisecond, Except: p.Except, Within: time.Hour}) == 1
+	})
+	if n := e.purgeInbox(storage.Purge{Except: []string{"b"}, Within: 10 * time.Millisecond}); n != 0 {
+		e.Errorf("purge deleted %d rows that had expired before Within", n)
+	}
+}
+
+func purgeCentury(e *env) {
+	const century = 100 * 365 * 24 * time.Hour
+	in, out := e.join(storage.Inbox), e.join(storage.Outbox)
+	handled, sent, faulty := e.accepted(in), e.published(out), e.deliveries(1, "g", "")[0]
+	faulty.Fault = "unreadable"
+	faulty.FaultExpires = century
+	e.accept(in, faulty)
+	e.mustSettle(in, storage.Outcome{ID: handled.ID, Kind: storage.Fail, After: century})
+	e.mustSettle(out, storage.Outcome{ID: sent.ID, Kind: storage.Fail, After: century})
+	for rec, box := range map[*storage.Record]storage.Box{handled: storage.Inbox, faulty: storage.Inbox, sent: storage.Outbox} {
+		e.purged(box, 0)
+		r := e.mustRead(e.store, box, rec.ID)
+		if kept := r.ExpiresAt.Sub(r.AddedAt); r.State() != storage.StateFailed || r.Held() || (kept-century).Abs() > time.Hour {
+			e.Errorf("a row in %v is %v, and kept for %s", box, r.State(), kept)
+		}
+	}
 }

@@ -25,7 +25,7 @@ type broker struct {
 }
 
 func newBroker() *broker {
-	return &broker{queue: memqueue.New(memqueue.Config{Linger: 24 * time.Hour}), groups: map[string]bool{}, unanswered: map[*receipt]bool{}}
+	return &broker{queue: memqueue.New(memqueue.Config{Linger: never}), groups: map[string]bool{}, unanswered: map[*receipt]bool{}}
 }
 
 // busy reports whether a message is queued or unacknowledged.

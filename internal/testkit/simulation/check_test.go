@@ -32,6 +32,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 	for _, d := range w.deliveries {
 		if pub := w.publications[d.msg.number]; pub.committed && !pub.cancelled {
 			w.checkEnd(ctx, d, w.rowOf(ctx, d))
+			w.checkRepublication(d, w.rowOf(ctx, d))
 		}
 	}
 	for _, s := range w.subscriptions {

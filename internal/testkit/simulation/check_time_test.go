@@ -42,6 +42,9 @@ func (w *world) checkArrivalTimes(rows []*storage.Row) {
 		}
 		arrived := w.timeOf(row.AddedAt)
 		from := max(w.publications[d.msg.number].due, w.recovered(arrived))
+		if d.reruns > 0 {
+			from = max(from, w.publications[d.msg.number].republished)
+		}
 		deadline := from + slack + time.Duration(len(w.messages))*w.sendTime
 		for _, s := range w.subscriptions {
 			if arrived > deadline && !s.limited() {

@@ -88,6 +88,8 @@ func (p *process) database() storage.Storage {
 			}
 			return fresh, nil
 		},
+		Supersede: p.supersede,
+		Edit:      p.editHeld,
 		Split: func(ctx context.Context, m faultstore.Member, row *storage.Record, into []*storage.Record) ([]*storage.Record, error) {
 			p.recordArrivals(into)
 			return m.Split(ctx, row, into...)

@@ -8,8 +8,8 @@
 //
 //   - Drawing: scenario, options, middleware, messages and events. The last four each have a
 //     table, to which a new feature adds a row.
-//   - The environment: world, process, database and broker.
-//   - The application: publisher, handler, transaction, tracker, sharing, saga, schedule and operator.
+//   - The environment: world, process, database, broker and longstop.
+//   - The application: publisher, republish, handler, transaction, tracker, sharing, saga, schedule and operator.
 //   - Checking: history records what happens, and the files named check judge it.
 //
 // Releases that change subscriptions have a smaller world of their own: plan draws them, fleet deploys

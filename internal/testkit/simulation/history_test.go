@@ -7,6 +7,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // never is the end of what has not ended.
@@ -72,7 +73,9 @@ type publication struct {
 
 	committed, cancelled bool
 	due                  time.Duration
+	republished          time.Duration // 0 unless its id was published again
 	sends                []time.Duration
+	firstSent            *transport.Message
 	unmatched            bool // an instance without its subscription has received it
 }
 
@@ -97,8 +100,10 @@ type delivery struct {
 	results        map[string]bool // the ids of its messages on resultTopic
 	auditRows      int
 	callbacks      int
-	withdrawals    []period // the calls of GiveUp and Erase
-	requeues       []time.Duration
+	withdrawals    []period        // the calls of GiveUp and Erase
+	requeues       []time.Duration // by an operator, or by a new publication
+	reruns         int             // those by a new publication
+	superseded     *storage.Row    // the failed row that a new publication should replace
 	brokerFailures int
 	receipts       int // without an inbox
 	parked         bool

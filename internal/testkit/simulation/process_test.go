@@ -18,6 +18,8 @@ type release struct {
 	change  subscriptionChange // of the subscription named changingName
 
 	handlesAll *subscription // It lacks LatestOnly. It may be nil.
+
+	expiresFailures bool // It has FailedMessageExpiredAfter.
 }
 
 // process is one life of an instance. A goroutine cannot be killed, so a killed process is cut off
@@ -26,6 +28,7 @@ type process struct {
 	*world
 
 	instance    int
+	release     release
 	bus         *cap.Bus
 	dead        atomic.Bool
 	stopping    chan struct{}
@@ -77,7 +80,7 @@ func (w *world) newProcess(instance int) *process {
 	if w.closing {
 		return nil
 	}
-	p := &process{world: w, instance: instance, ended: never, stoppedAt: never, stopping: make(chan struct{}), replaced: make(chan struct{})}
+	p := &process{world: w, instance: instance, release: w.releases[instance], ended: never, stoppedAt: never, stopping: make(chan struct{}), replaced: make(chan struct{})}
 	p.requestStop = sync.OnceFunc(func() { close(p.stopping) })
 	var err error
 	if p.bus, err = cap.New(p.options()); err != nil {
@@ -112,6 +115,12 @@ func (p *process) options() cap.Options {
 		MaxInboxBacklog:         p.maxInboxBacklog,
 		EngineConnections:       p.engineConnections,
 	}
+	if p.longStop.length > 0 {
+		opts.CollectorCleaningInterval = cleaningInterval
+	}
+	if p.release.expiresFailures {
+		opts.FailedMessageExpiredAfter = failureRetention
+	}
 	if p.keepOnlyIDs {
 		opts.KeepOnlyIDsFor = 7 * 24 * time.Hour
 	}
@@ -126,13 +135,13 @@ func (p *process) options() cap.Options {
 		setTenantHeader(&opts)
 	}
 	for _, s := range p.subscriptions {
-		if s == p.releases[p.instance].without {
+		if s == p.release.without {
 			continue
 		}
 		for _, suffix := range s.topicSuffixes() {
 			h := &handler{process: p, sub: s, topicSuffix: suffix}
-			sub := h.inRelease(p.releases[p.instance], p.buildMiddleware(s.middleware))
-			if s == p.releases[p.instance].moved {
+			sub := h.inRelease(p.release, p.buildMiddleware(s.middleware))
+			if s == p.release.moved {
 				ownWorkers()(&sub)
 				if !s.ordered {
 					subscribe.Unordered()(&sub)
@@ -144,7 +153,7 @@ func (p *process) options() cap.Options {
 	if p.audited != nil {
 		opts.Subscriptions = append(opts.Subscriptions, auditSubscription(p.audited))
 	}
-	if change := p.releases[p.instance].change; p.changes && change != removed {
+	if change := p.release.change; p.changes && change != removed {
 		opts.Subscriptions = append(opts.Subscriptions, p.changingSubscription(change))
 	}
 	if p.encrypts {

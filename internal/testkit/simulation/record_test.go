@@ -29,6 +29,7 @@ func (w *world) recordSend(ctx context.Context, m *transport.Message) {
 	} else if msg := w.messageOf(m); msg != nil {
 		if pub := &w.publications[msg.number]; !pub.recordReplay(m) {
 			pub.sends = append(pub.sends, w.now())
+			pub.recordFirstSend(m)
 		}
 	}
 }

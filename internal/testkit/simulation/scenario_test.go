@@ -34,6 +34,7 @@ type scenario struct {
 	bursts        []burst
 	messages      []*message // by number
 	events        []event
+	longStop      longStop
 }
 
 // settings holds the plain values of a scenario. Zero is the default of the option of that name.
@@ -162,6 +163,8 @@ func drawScenario(seed uint64) *scenario {
 	sc.drawSubscriptionPause(d)
 	sc.drawWorkersChange(d)
 	sc.drawDeadlocks(d)
+	sc.drawRepublication(d)
+	sc.drawLongStop(d)
 	return sc
 }
 
@@ -210,6 +213,9 @@ func (sc *scenario) String() string {
 	}
 	for _, e := range sc.events {
 		fmt.Fprintf(&b, "  at %v: %s\n", e.at, e.text)
+	}
+	if sc.longStop.length > 0 {
+		fmt.Fprintf(&b, "  at the end: kill all instances for %v; broker down for %v after that, or paused: %v\n", sc.longStop.length, sc.longStop.brokerDown, sc.longStop.paused)
 	}
 	return b.String()
 }

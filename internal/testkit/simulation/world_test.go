@@ -75,6 +75,9 @@ func simulate(ctx context.Context, sc *scenario, r *report) {
 		w.checkBroadcasts()
 		w.checkHealth(ctx)
 	}
+	if finished && sc.longStop.length > 0 {
+		w.runLongStop(ctx)
+	}
 }
 
 // awaitEnd waits until no work is left, and reports false if that does not happen.
