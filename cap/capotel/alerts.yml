@@ -81,7 +81,7 @@ groups:
           summary: "Over 10% of the attempts of group {{ $labels.messaging_consumer_group_name }} fail."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
 
-      # Fires until the messages are retried or deleted, or expire.
+      # Fires until the messages are retried or deleted. Given-up ones expire.
       - alert: GocapFailedMessages
         expr: max by (job, gocap_box, messaging_consumer_group_name) (gocap_messages{gocap_state="failed"}) > 0
         labels: {severity: warning}

@@ -87,7 +87,11 @@ func TestRepeatedDeliveries(t *testing.T) {
 			t.Errorf("%d rows, want one a group", n)
 		}
 		j.Exactly(t, []string{"a m", "b m"})
-		harness.Must(t, store.DB().Exec("UPDATE cap_received SET expires_at = added_at").Error) // as time does
+		longAgo := "1"
+		if store.DB().Name() == "postgres" {
+			longAgo = "'epoch'"
+		}
+		harness.Must(t, store.DB().Exec("UPDATE cap_received SET expires_at = "+longAgo).Error) // as time does
 		testwait.Eventually(t, "the rows have expired", func() bool { return harness.Int(t, store.DB(), rows) == 0 })
 		deliver(100)
 		harness.WaitIdle(t, store.DB())

@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -13,9 +14,15 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// catchUpWindows is the number of FallbackWindow in which a receiver gets the duplicates that an outage has left.
-// The outbox's are sent after one.
-const catchUpWindows = 4
+// catchUp returns the time in which a receiver gets the duplicates that an outage has left. Those of the outbox
+// are sent after one FallbackWindow. A duplicate that takes longer than the inbox keeps ids is never recognized.
+func (m *Monitor) catchUp() time.Duration {
+	wait := 4 * m.Options.FallbackWindow
+	if keep := cmp.Or(m.Options.KeepOnlyIDsFor, m.Options.SucceedMessageExpiredAfter); keep > 0 {
+		return min(wait, keep)
+	}
+	return wait
+}
 
 // GroupsBehind implements processor.Collector.Behind. It judges this bus's groups by its own receivers, and those
 // of other programs on the same tables by their instances' descriptions.
@@ -23,7 +30,7 @@ func (m *Monitor) GroupsBehind(ctx context.Context, c *consumer.Consumer) ([]str
 	if err := m.Options.Transport.Check(ctx); err != nil { // a shard's receivers do not notice an outage
 		return nil, err
 	}
-	catchUp := catchUpWindows * m.Options.FallbackWindow
+	catchUp := m.catchUp()
 	own := c.ReceivingFor()
 	behind, err := m.groupsWithoutInstance(ctx, catchUp)
 	if errors.Is(err, storage.ErrNoMetadata) && len(own) > 0 {

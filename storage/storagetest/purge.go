@@ -177,7 +177,9 @@ func purgeExcept(e *env) {
 func purgeCentury(e *env) {
 	const century = 100 * 365 * 24 * time.Hour
 	in, out := e.join(storage.Inbox), e.join(storage.Outbox)
-	handled, sent, faulty := e.accepted(in), e.published(out), e.deliveries(1, "g", "")[0]
+	handled := e.accepted(in)
+	sent := e.published(out)
+	faulty := e.deliveries(1, "g", "")[0]
 	faulty.Fault = "unreadable"
 	faulty.FaultExpires = century
 	e.accept(in, faulty)

@@ -157,7 +157,8 @@ func supersedeFind(e *env) {
 	scope := storage.InboxScope{Version: e.version, Group: recs[0].Group, Subscriber: recs[0].Subscriber, Topic: recs[0].Topic}
 	got, err := e.store.FindFailed(e.op(), scope, ids)
 	e.must(err, "find failed messages")
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(ids[:2]))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(ids[:2]))) {
 		e.Errorf("FindFailed: %q, want %q", got, ids[:2])
 	}
 	scope.Subscriber = "other"

@@ -49,7 +49,7 @@ func guarantees() []guarantee {
 	}, {
 		title: "Duplicates are dropped",
 		bus:   []string{"processor.TestEachSendHasTheSameMessage", "integration/delivery.TestRepeatedDeliveries", "internal/consumer.TestARepeatedMessageIsHandledOnce", "internal/consumer.TestARepeatedMessageInOneBatchIsHandledOnce"},
-		storage: stored("accept/dedup", "accept/concurrent", "accept/bytes").and(proofs{
+		storage: stored("accept/dedup", "accept/concurrent", "accept/bytes", "purge/grace", "supersede/once").and(proofs{
 			"sqlite":   shown("integration/recovery.TestCutConnectionBreaksNoLaterSend/sqlite"),
 			"postgres": shown("integration/recovery.TestCutConnectionBreaksNoLaterSend/postgres"),
 			"mysql":    shown("integration/recovery.TestCutConnectionBreaksNoLaterSend/mariadb"),
