@@ -5,11 +5,14 @@ import "github.com/capbus/gocap/storage"
 // Failed is Received for the rows whose status is failed.
 func (o OperatorSQL) Failed(scope storage.InboxScope, messageIDs []string) Query {
 	q := o.Received(scope, messageIDs)
-	q.Text += ` AND status = 3`
+	q.Text += ` AND ` + unindexed(`status = 3`)
 	return q
 }
 
 // Supersedable returns the condition of storage.Member.Supersede.
 func (o OperatorSQL) Supersedable(id storage.ID) string {
-	return o.IDIn([]storage.ID{id}) + ` AND status = 3 AND expires_at IS NOT NULL AND due_at IS NULL AND headers <> ` + o.erasedContent()
+	return o.IDIn([]storage.ID{id}) + ` AND ` + unindexed(`status = 3 AND expires_at IS NOT NULL AND due_at IS NULL AND headers <> `+o.erasedContent())
 }
+
+// unindexed hides a condition from the planner, which could otherwise read the index of all failed rows for it.
+func unindexed(condition string) string { return `CASE WHEN ` + condition + ` THEN 1 ELSE 0 END = 1` }
