@@ -14,8 +14,8 @@ import (
 	"github.com/capbus/gocap/storage/internal/control"
 )
 
-// refusedExpires is the default retention of a rejected record.
-const refusedExpires = 15 * 24 * time.Hour
+// refusedExpires is the default retention of a rejected record, which stays until an operator acts.
+const refusedExpires = 100 * 365 * 24 * time.Hour
 
 // Accept implements storage.Member. A record that the database rejects is stored as
 // failed, so that it does not block the others. If that fails too, the error wraps
@@ -180,4 +180,31 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 		return nil, m.failed("replace an unmatched row in", err)
 	}
 	return among(into, inserted), nil
+}
+
+// Supersede implements storage.Member.
+func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.Record) (bool, error) {
+	const doing = "replace a failed row in"
+	recs := []*storage.Record{rec}
+	if err := m.s.guardOrder(ctx, m.s.own, storage.Inbox, recs); err != nil {
+		return false, m.failed(doing, err)
+	}
+	if err := m.s.learnTenantColumn(ctx, recs); err != nil {
+		return false, m.failed(doing, err)
+	}
+	defer m.bounds.reset() // the row can commit after later ones of its key
+	inserted := dialect.IDSet{}
+	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
+		clear(inserted)
+		deleted := dialect.IDSet{}
+		o := m.s.operatorSQL(storage.Inbox)
+		if err := o.Change(ctx, tx, "", []storage.ID{failed}, o.Supersedable(failed), deleted); err != nil || !deleted[failed] {
+			return err
+		}
+		return m.insertAll(ctx, tx, recs, inserted)
+	})
+	if err != nil {
+		return false, m.failed(doing, err)
+	}
+	return inserted[rec.ID], nil
 }
