@@ -43,7 +43,7 @@
 // # Errors and retries
 //
 // When a handler returns an error, its inbox transaction is rolled back and the message is retried. By default, the message
-// fails permanently after 50 attempts, and is kept for 15 days so that an operator can retry it.
+// fails permanently after 50 attempts, and is kept until an operator retries or deletes it.
 //
 //   - [Reject] fails the message at once, and [RetryAfter] chooses the wait before the next attempt.
 //   - [Snooze] postpones the message, and does not count as an attempt.

@@ -20,6 +20,7 @@ type release struct {
 	handlesAll *subscription // It lacks LatestOnly. It may be nil.
 
 	expiresFailures bool // It has FailedMessageExpiredAfter.
+	skipsTicks      bool // Its schedule lacks CatchUp.
 }
 
 // process is one life of an instance. A goroutine cannot be killed, so a killed process is cut off
@@ -125,7 +126,7 @@ func (p *process) options() cap.Options {
 		opts.KeepOnlyIDsFor = 7 * 24 * time.Hour
 	}
 	if p.schedules {
-		opts.Timers, opts.Schedules = true, []cap.Schedule{{Name: tickTopic, Every: tickInterval, Topic: tickTopic}}
+		opts.Timers, opts.Schedules = true, []cap.Schedule{p.tickSchedule()}
 	}
 	if p.optionalResults {
 		setOptionalTopics(&opts, resultTopic, draftTopic)

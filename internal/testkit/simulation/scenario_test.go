@@ -54,6 +54,7 @@ type settings struct {
 	keepOnlyIDs       bool
 	engineConnections int
 	schedules         bool          // and timers
+	catchUp           int           // of the schedule
 	lifetime          time.Duration // of every third message
 	longJobs          bool
 	deadlocks         bool
@@ -165,6 +166,7 @@ func drawScenario(seed uint64) *scenario {
 	sc.drawDeadlocks(d)
 	sc.drawRepublication(d)
 	sc.drawLongStop(d)
+	sc.drawCatchUp(d)
 	return sc
 }
 

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"sync"
@@ -19,7 +20,33 @@ const (
 	tickTopic    = "tick"
 	timerTopic   = "timer"
 	tickInterval = 2 * time.Second
+	// everyTick is a CatchUp that covers any downtime before the schedule is paused.
+	everyTick = 10_000
 )
+
+// drawCatchUp also lets some instances run a release without CatchUp.
+func (sc *scenario) drawCatchUp(d dice) {
+	if !sc.schedules {
+		return
+	}
+	sc.catchUp = oneOf(d, 0, 3, everyTick, everyTick)
+	if length := d.upTo(20 * time.Second); sc.catchUp > 0 && d.percent(25) && sc.audited == nil {
+		text := fmt.Sprint("deploy a release without CatchUp, and roll it back after ", length)
+		sc.events = append(sc.events, event{d.upTo(oneOf(d, sc.bursts...).at), text, func(_ context.Context, w *world) {
+			w.deploy(release{skipsTicks: true}, 0)
+			time.Sleep(length)
+			w.deploy(release{}, 0)
+		}})
+	}
+}
+
+func (p *process) tickSchedule() cap.Schedule {
+	s := cap.Schedule{Name: tickTopic, Every: tickInterval, Topic: tickTopic}
+	if !p.release.skipsTicks {
+		s.CatchUp = p.catchUp
+	}
+	return s
+}
 
 // timerUpdate is a transaction that has set or cancelled a timer.
 type timerUpdate struct {
@@ -108,7 +135,8 @@ func (w *world) pauseTicks(ctx context.Context) {
 }
 
 // checkTicks verifies that each occurrence is published once if a process ran from before it until
-// the end. It must also be if one ran for a while around it, without database faults.
+// the end. It must also be if one ran for a while around it, without database faults, and
+// with a CatchUp of everyTick, if an earlier occurrence was published.
 func (w *world) checkTicks() {
 	published := map[time.Duration]int{}
 	for _, r := range w.store.Records(storage.Outbox) {
@@ -126,7 +154,11 @@ func (w *world) checkTicks() {
 			w.violate(phantom, "the occurrence at %v was published %d times", at, n)
 		}
 	}
+	catchesUp := w.catchUp == everyTick && !slices.ContainsFunc(w.lives, func(p *process) bool { return p.release.skipsTicks })
 	for at := tickInterval - startTime; at < w.ticksPaused; at += tickInterval {
+		if catchesUp && published[at] == 0 && published[at-tickInterval] > 0 {
+			w.violate(lostMessage, "the occurrence at %v was skipped despite CatchUp", at)
+		}
 		if published[at] == 0 && slices.ContainsFunc(w.lives, func(p *process) bool {
 			return p.startedAt < at && (p.stoppedAt == never || len(w.databaseFaults) == 0 && p.stoppedAt > at+2*pollInterval)
 		}) {
