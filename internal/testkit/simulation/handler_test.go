@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -36,6 +37,9 @@ func (h *handler) subscriptionWith(sc *scenario, options []option, mw []subscrib
 	for _, o := range options {
 		opts = append(opts, o.value)
 	}
+	if sc.needsTopicAsName(h.sub) {
+		opts = append(opts, subscribe.Name(h.sub.topic))
+	}
 	switch h.sub.kind {
 	case batchHandler:
 		return subscribe.ToBatch(h.sub.topic+h.topicSuffix, wrapped(h.sub, h.handleBatch), opts...)
@@ -48,6 +52,13 @@ func (h *handler) subscriptionWith(sc *scenario, options []option, mw []subscrib
 	default:
 		return subscribe.To(h.sub.topic+h.topicSuffix, wrapped(h.sub, h.handleOne), opts...)
 	}
+}
+
+// needsTopicAsName reports whether a subscription has the default name, and a release adds another handler of its topic.
+func (sc *scenario) needsTopicAsName(s *subscription) bool {
+	isSibling := func(other *subscription) bool { return other != s && other.group == s.group && other.topic == s.topic }
+	hasSibling := sc.changes && sc.audited.group == s.group && sc.audited.topic == s.topic || slices.ContainsFunc(sc.subscriptions, isSibling)
+	return s.name == s.topic && hasSibling
 }
 
 func (h *handler) reply(ctx context.Context, b body) (int, error) {
