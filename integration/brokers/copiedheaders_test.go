@@ -71,6 +71,39 @@ func TestItemsWithTheHeadersOfTheirOrder(t *testing.T) {
 	}
 }
 
+// The default exchange leaves no trace of another topic.
+func TestItemsThatAreForwardedStraightToAQueue(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	r, store := harness.NewRabbit(t), newStore()
+	var seen harness.Journal
+	bus := harness.StartBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("order.placed", seen.Handle)))
+	id := cap.NewID()
+	forward := func(sent string, items ...string) {
+		for _, item := range items {
+			headers := amqp091.Table{transport.HeaderID: id, transport.HeaderTopic: "order.placed", transport.HeaderSentTime: sent}
+			r.WithChannel(t, func(ch *amqp091.Channel) {
+				(&harness.Rabbit{}).Put(t, ch, "g."+r.Version, amqp091.Publishing{Headers: headers, Body: []byte(strconv.Quote(item))})
+			})
+		}
+	}
+	forward("2026-01-02T03:04:05Z", "a", "a")
+	forward("2026-01-03T03:04:05Z", "a second publication of the id")
+	forward("2026-01-02T03:04:05Z", "b", "b", "c")
+	testwait.Eventually(t, "the other items are kept", func() bool { return len(store.Records(storage.Inbox)) == 3 })
+	seen.WaitFor(t, []string{"a"})
+
+	op, err := bus.Operator()
+	harness.Must(t, err)
+	retried, err := op.RetryMatching(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Bulk{})
+	if err != nil || retried.Done != 2 {
+		t.Fatalf("the retry returned %+v, %v; want 2 messages", retried, err)
+	}
+	want := []string{"a", "b", "c"}
+	seen.WaitFor(t, want)
+	seen.Exactly(t, want)
+}
+
 func withTransport(tr transport.Transport) func(*cap.Options) {
 	return func(o *cap.Options) { o.Transport = tr }
 }

@@ -184,7 +184,7 @@ func TestKafkaNotesRiskySettings(t *testing.T) {
 	tr := closing(t, kafka.New(cfg))
 	declare(t, tr, "g", "order.placed")
 	for _, note := range []string{
-		"with replication factor 1", "min.insync.replicas=2, which exceeds", "offsets.retention.minutes=", "max.message.bytes=2000", "unclean.leader.election.enable=true",
+		"with replication factor 1", "min.insync.replicas=2, which exceeds", "max.message.bytes=2000", "unclean.leader.election.enable=true",
 	} {
 		testwait.Eventually(t, "Audit notes: "+note, func() bool { return mentions(tr.Audit(t.Context()).Risks, note) })
 	}

@@ -7,12 +7,14 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/internal/remoting"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/redis"
@@ -52,6 +54,40 @@ func TestVanishedQueueIsReportedAsALoss(t *testing.T) {
 				})
 			})
 		}
+	})
+}
+
+// No process sees the queue vanish, so only the database knows that it has existed.
+func TestQueueThatVanishesDuringARestartIsReportedAsALoss(t *testing.T) {
+	t.Parallel()
+	eachFixture(t, func(fixture) bool { return true }, func(t *testing.T, f fixture) {
+		t.Helper()
+		t.Parallel()
+		open, remove := f.vanishing(t)
+		store := newStore()
+		var seen harness.Journal
+		start := func(topics ...string) *cap.Bus {
+			var subs []subscribe.Subscription
+			for _, topic := range topics {
+				subs = append(subs, harness.Subscribe(topic, seen.Handle))
+			}
+			return harness.StartBus(t, store, open(nil), harness.WithSubscriptions(subs...))
+		}
+		bus := start("order.placed")
+		seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 3))
+		harness.Stop(t, bus)
+
+		bus = start("order.placed", "order.paid") // a new topic is no loss
+		wantHealthy(t, bus)
+		harness.Stop(t, bus)
+
+		remove()
+		bus = start("order.placed", "order.paid")
+		wantReason(t, bus, "gocap reconcile, and send them again with gocap replay")
+		seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 3, 6))
+		harness.Stop(t, bus)
+
+		wantHealthy(t, start("order.placed", "order.paid")) // the restart acknowledges the loss
 	})
 }
 

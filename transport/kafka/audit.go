@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -52,9 +51,7 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 }
 
 func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
-	var subscribes bool
 	for _, w := range t.watches.Range {
-		subscribes = true
 		err = cmp.Or(err, w.(*groupWatch).checkIfDue(ctx))
 	}
 	var names []string
@@ -71,10 +68,6 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 	settings, settingsErr := t.settings(ctx, kmsg.ConfigResourceTypeTopic, names, []string{
 		"min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy", "retention.ms", "retention.bytes", "max.message.bytes",
 	})
-	var offsetMinutes int64
-	if subscribes {
-		offsetMinutes = t.offsetRetention(ctx)
-	}
 	risks := findings{}
 	for _, topic := range topics {
 		if isUnknownTopic(topic.err) {
@@ -91,7 +84,7 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 			risks.add("with replication factor 1, "+oneCopy, topic.name)
 		}
 		for name, value := range settings[topic.name] {
-			for _, effect := range t.risks(name, value, replicas, offsetMinutes) {
+			for _, effect := range t.risks(name, value, replicas) {
 				risks.add(fmt.Sprintf("with %s=%s, %s", name, value, effect), topic.name)
 			}
 		}
@@ -102,7 +95,7 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 const oneCopy = "the failure of one Kafka broker can lose confirmed messages"
 
 // risks describes how a topic setting can lose, repeat or refuse messages.
-func (t *Transport) risks(name, value string, replicas int, offsetMinutes int64) (effects []string) {
+func (t *Transport) risks(name, value string, replicas int) (effects []string) {
 	number, _ := strconv.ParseInt(value, 10, 64)
 	add := func(applies bool, effect string) {
 		if applies {
@@ -119,30 +112,8 @@ func (t *Transport) risks(name, value string, replicas int, offsetMinutes int64)
 		add(strings.Contains(value, "compact"), "Kafka keeps only the latest message of each key, and refuses messages without one")
 	case "retention.ms", "retention.bytes":
 		add(number >= 0, "Kafka deletes old messages even if they are unread")
-		add(name == "retention.ms" && offsetMinutes > 0 && (number < 0 || number > offsetMinutes*time.Minute.Milliseconds()),
-			fmt.Sprintf("a group that is stopped for longer than offsets.retention.minutes=%d receives old messages again", offsetMinutes))
 	case "max.message.bytes":
 		add(number < int64(t.cfg.MaxMessageBytes), "Kafka refuses some messages that Config.MaxMessageBytes allows")
 	}
 	return effects
-}
-
-// offsetRetention returns the broker's offsets.retention.minutes, or 0 without the permission to
-// read it. It asks once, because the broker logs each denial.
-func (t *Transport) offsetRetention(ctx context.Context) int64 {
-	if minutes := t.offsetMinutes.Load(); minutes != nil {
-		return *minutes
-	}
-	brokers, err := t.admin().ListBrokers(ctx)
-	if err != nil || len(brokers) == 0 {
-		return 0
-	}
-	const key = "offsets.retention.minutes"
-	node := strconv.Itoa(int(brokers[0].NodeID))
-	settings, err := t.settings(ctx, kmsg.ConfigResourceTypeBroker, []string{node}, []string{key})
-	minutes, _ := strconv.ParseInt(settings[node][key], 10, 64)
-	if err == nil || needsOperator(err) {
-		t.offsetMinutes.Store(&minutes)
-	}
-	return minutes
 }

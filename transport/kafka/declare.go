@@ -22,6 +22,7 @@ import (
 // names. If only Read is missing, the bus can still publish and serve its other groups, so
 // Receive and Audit report that.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
+	_ = t.restorePositions(ctx, src) // Receive tries again, and sends need not wait for a coordinator
 	watch, topics, refused, err := t.declare(ctx, src)
 	if err := cmp.Or(err, classify(refused)); err != nil {
 		return err

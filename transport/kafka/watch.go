@@ -3,7 +3,6 @@ package kafka
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
@@ -30,6 +28,7 @@ type groupWatch struct {
 	src      transport.Source
 	named    []string // sorted
 	checked  time.Time
+	recorded []byte // the commits that recordPositions has last stored
 	topics   map[string]*topicState
 	symptoms map[symptom]time.Time // when each was first seen
 
@@ -132,9 +131,10 @@ func (w *groupWatch) check(ctx context.Context, topics []topicInfo) error {
 		s.ends, endsErr = t.listOffsets(ctx, topics, logEnd)
 	}
 	// The commits are read last, so that they are not older than the logs.
-	if s.commits, err = t.admin().FetchOffsets(ctx, t.consumerGroup(w.group)); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return fmt.Errorf("read the offsets of group %s: %w", w.group, err)
+	if s.commits, err = t.fetchCommits(ctx, w.group); err != nil {
+		return err
 	}
+	w.recordPositions(ctx, src, topics, s.commits)
 	for _, loss := range w.compare(ctx, topics, s) {
 		t.auditor.Lost(ctx, "%s", loss)
 	}

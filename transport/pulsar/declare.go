@@ -67,9 +67,10 @@ func (t *Transport) declare(ctx context.Context, src transport.Source, topics []
 			return err
 		}
 	}
+	declaredEarlier := t.sourceTopics(transport.Source{Topics: src.Declared})
 	subscribe := func(topic string) error {
 		s := subscription{topic, escape(src.Group)}
-		exists, err := t.exists(ctx, s)
+		exists, err := t.exists(ctx, s, slices.Contains(declaredEarlier, topic))
 		if err == nil && !exists {
 			err = t.create(ctx, conn, s, src.Ordered)
 		}
@@ -100,13 +101,13 @@ func (t *Transport) declarePatterns(ctx context.Context, conn *connection, src t
 }
 
 // exists reports false if it cannot tell for lack of the admin API.
-func (t *Transport) exists(ctx context.Context, s subscription) (bool, error) {
+func (t *Transport) exists(ctx context.Context, s subscription, declaredEarlier bool) (bool, error) {
 	if t.admin == nil {
 		return false, nil
 	}
 	partitions, known := t.audit.expected(s.topic)[s]
 	stats, err := t.admin.stats(ctx, s.topic)
-	if err == nil && known {
+	if err == nil && (known || declaredEarlier) {
 		t.audit.checkSubscription(ctx, s, partitions, stats)
 	}
 	t.audit.observe(s, stats)

@@ -35,8 +35,12 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (streams 
 		return nil, classify(err)
 	}
 	keys := []string{t.patternsKey(src.Group), t.groupsKey(), t.stateKey("deleted")} // not that of a part, which is in another slot
-	if err := t.scripts.declare.Eval(ctx, t.client, keys, append([]string{src.Group, t.upgradeField(src.Group)}, src.Topics...)).Err(); err != nil {
+	existed, err := t.scripts.declare.Eval(ctx, t.client, keys, append([]string{src.Group, t.upgradeField(src.Group)}, src.Topics...)).Bool()
+	if err != nil {
 		return nil, classify(fmt.Errorf("write keys %s: %w", keys, err))
+	}
+	if !existed && hasWildcard(src.Declared) { // createGroups knows only the streams that a source names
+		t.auditor.Lost(ctx, "group %s disappeared and was created again; unread entries may be lost; %s", src.Group, broker.ResendAdvice)
 	}
 	streams, err = t.joinStreams(ctx, src, nil)
 	return streams, classify(err)
@@ -158,6 +162,14 @@ func (t *Transport) requires(src transport.Source, stream string) bool {
 	return t.cfg.Stream != "" || slices.Contains(src.Topics, strings.TrimPrefix(stream, t.cfg.Prefix))
 }
 
+// wasDeclared reports whether an earlier process has created the source's group on a stream that the source names.
+func (t *Transport) wasDeclared(src transport.Source, stream string) bool {
+	if t.cfg.Stream != "" {
+		return broker.WasDeclared(src)
+	}
+	return t.requires(src, stream) && slices.Contains(src.Declared, strings.TrimPrefix(stream, t.cfg.Prefix))
+}
+
 // permittedStreams leaves out the streams that the user may not read, so that the others are served.
 func (t *Transport) permittedStreams(ctx context.Context, src transport.Source, streams []string) (permitted []string, _ error) {
 	uses := make([]keyUse, len(streams))
@@ -196,7 +208,8 @@ func (t *Transport) createGroups(ctx context.Context, src transport.Source, stre
 	keys, groups := []string{t.deletedKey()}, []string{}
 	existed := map[string]bool{} // read first, because other receivers declare meanwhile
 	for _, stream := range streams {
-		_, existed[stream] = t.declared.Load(streamGroup{stream, src.Group})
+		_, declaredHere := t.declared.Load(streamGroup{stream, src.Group})
+		existed[stream] = declaredHere || t.wasDeclared(src, stream)
 		keys = append(keys, stream)
 		groups = append(groups, src.Group)
 		for group, wildcards := range others {

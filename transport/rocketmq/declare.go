@@ -90,9 +90,13 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) error {
 	if err := t.verifySource(ctx, src); err != nil {
 		return err
 	}
+	declaredEarlier := t.sourceTopics(transport.Source{Topics: src.Declared})
 	var errs []error
 	for _, topic := range t.sourceTopics(src) {
-		_, err := t.require(ctx, topic)
+		found, err := t.require(ctx, topic)
+		if err == nil && found.created && slices.Contains(declaredEarlier, topic) {
+			t.auditor.Lost(ctx, "topic %s disappeared and was created again, so group %s lacks what was in it; %s", topic, src.Group, broker.ResendAdvice)
+		}
 		if needsOperator(err) {
 			return classify(err)
 		}

@@ -21,6 +21,7 @@ type placement struct {
 	keys       keyQueues
 	keysErr    error // the stored list is invalid
 	keysShared bool  // other processes have the same list
+	created    bool  // by the call that has returned it
 	// disputed has the stored list of each name server, if they differ.
 	disputed map[string]storedList
 }

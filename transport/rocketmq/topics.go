@@ -86,6 +86,7 @@ func (t *Transport) create(ctx context.Context, topic string, masters []remoting
 		t.directory.expire(topic)
 		found, err := t.directory.find(ctx, topic)
 		if err != nil || len(found.brokers) >= len(masters) {
+			found.created = true
 			return found, err
 		}
 		if err := broker.Sleep(ctx, 50*time.Millisecond); err != nil {

@@ -20,7 +20,11 @@ func (t *Transport) Audit(context.Context) transport.Findings {
 func (t *Transport) reportIfRecreated(ctx context.Context, group string, id int64) {
 	previous, declared := t.groupIDs.Swap(groupKey{t.version, group}, id)
 	if declared && previous != id {
-		t.auditor.Lost(ctx, "group %s disappeared from the queue's tables and was created again, so it lacks what was queued and what was sent meanwhile; %s",
-			group, broker.ResendAdvice)
+		t.reportDisappeared(ctx, group)
 	}
+}
+
+func (t *Transport) reportDisappeared(ctx context.Context, group string) {
+	t.auditor.Lost(ctx, "group %s disappeared from the queue's tables and was created again, so it lacks what was queued and what was sent meanwhile; %s",
+		group, broker.ResendAdvice)
 }

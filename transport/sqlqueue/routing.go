@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // maxRoutes bounds the topics whose groups are remembered.
@@ -143,6 +144,9 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 		return group{}, err
 	}
 	g, err := t.find(ctx, src)
+	if errors.Is(err, errNoSuchGroup) && broker.WasDeclared(src) {
+		t.reportDisappeared(ctx, src.Group)
+	}
 	if errors.Is(err, sql.ErrNoRows) {
 		if err = t.change(ctx, func(exec executing) error { return t.dialect.addGroup(exec, t.version, src) }); err == nil {
 			g, err = t.find(ctx, src)
@@ -157,6 +161,8 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 	}
 	return g, t.classify(err)
 }
+
+var errNoSuchGroup = fmt.Errorf("the group does not exist: %w", sql.ErrNoRows)
 
 // find returns the group if it has all that the source asks for, or ErrNoRows.
 func (t *Transport) find(ctx context.Context, src transport.Source) (group, error) {
@@ -173,7 +179,10 @@ func (t *Transport) find(ctx context.Context, src transport.Source) (group, erro
 	if err != nil {
 		return group{}, err
 	}
-	if len(has) == 0 || src.Ordered && !g.ordered {
+	if len(has) == 0 {
+		return group{}, errNoSuchGroup
+	}
+	if src.Ordered && !g.ordered {
 		return group{}, sql.ErrNoRows
 	}
 	for _, p := range src.Topics {

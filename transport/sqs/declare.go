@@ -37,6 +37,7 @@ const (
 // queue is what a transport knows about the queue of a group.
 type queue struct {
 	group, name, arn string
+	wasDeclared      bool                   // by an earlier process
 	url              atomic.Pointer[string] // nil until the queue was found
 	trouble          atomic.Pointer[error]  // the result of a receiver's last check
 	declared         sync.Map               // set of the patterns whose messages have been routed to the queue
@@ -92,7 +93,7 @@ func (t *Transport) queueOf(src transport.Source) (*queue, error) {
 	known, _ := t.queues.LoadOrStore(name, &queue{
 		group: src.Group, name: name, arn: t.arn("sqs", name), turn: make(chan struct{}, 1), subscribed: map[string]time.Time{},
 		listed: map[string]bool{}, due: map[string]time.Time{}, failures: map[string]error{}, attempts: make(chan attempt, maxAttempts),
-		pace: pace{minLease: t.cfg.Lease, batch: maxBatch},
+		pace: pace{minLease: t.cfg.Lease, batch: maxBatch}, wasDeclared: broker.WasDeclared(src),
 	})
 	q := known.(*queue)
 	if q.group != src.Group {
@@ -172,7 +173,7 @@ func (t *Transport) setUp(ctx context.Context, q *queue, patterns []string) erro
 		// The queue comes after a subscription is read, which shows that it has existed, and before
 		// a new subscription, whose messages SNS would otherwise discard.
 		if i == 0 && !exists {
-			if err := t.prepare(ctx, q, patterns, s != nil && !t.cfg.Existing); err != nil {
+			if err := t.prepare(ctx, q, patterns, (s != nil || q.wasDeclared) && !t.cfg.Existing); err != nil {
 				return err
 			}
 		}

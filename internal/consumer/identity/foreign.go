@@ -25,9 +25,6 @@ func (r *Resolver) Identify(m *transport.Message) (*transport.Message, error) {
 		m = asForeign(m)
 	}
 	if !IsForeign(m.Headers) {
-		if topic := copiedTo(m.Headers, m.Body); topic != "" && topic != m.Topic {
-			r.sawCopiedTopic.Store(true)
-		}
 		r.Unmapped.check(m)
 		return m, nil
 	}

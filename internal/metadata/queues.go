@@ -1,0 +1,50 @@
+package metadata
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// The kinds of a QueueNote. They are part of the stored format.
+const (
+	DeclaredTopics = "declared-topics" // the topics with which a queue was last declared, as a JSON array
+	QueuePositions = "queue-positions" // see transport.Source.Positions
+)
+
+// QueueNote is a transport.Note about a group's queue on one broker. Without access to the metadata
+// table, it stays empty.
+type QueueNote struct {
+	Store       storage.Metadata
+	Kind        string
+	Destination string // see transport.Traits
+	Queue       string
+}
+
+func (n QueueNote) name() string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(n.Destination+"\x00"+n.Queue)))
+}
+
+// Read implements transport.Note.
+func (n QueueNote) Read(ctx context.Context) ([]byte, error) {
+	found, err := n.Store.FindEntries(ctx, n.Kind, []string{n.name()})
+	if err != nil || len(found) == 0 {
+		return nil, unlessNoTable(err)
+	}
+	return found[0].Value, nil
+}
+
+// Write implements transport.Note.
+func (n QueueNote) Write(ctx context.Context, value []byte) error {
+	return unlessNoTable(n.Store.PutEntry(ctx, storage.Entry{Kind: n.Kind, Name: n.name(), Value: value}, 0))
+}
+
+func unlessNoTable(err error) error {
+	if errors.Is(err, storage.ErrNoMetadata) {
+		return nil
+	}
+	return err
+}
