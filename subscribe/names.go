@@ -4,18 +4,18 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"slices"
+
+	"github.com/capbus/gocap/internal/consumer"
 )
 
 // errNoGroup also names the group that a deployed service without DefaultGroupName has, whose queue it must keep.
 func errNoGroup(s Subscription) error {
 	err := fmt.Errorf("subscription %s has no group; set Options.DefaultGroupName to a name that no other service has", s)
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Path == "" || info.Path == "command-line-arguments" {
-		return err
+	if former := consumer.FormerDefaultGroup(); former != "" {
+		return fmt.Errorf("%w, or to %q if the service is already deployed without one", err, former)
 	}
-	return fmt.Errorf("%w, or to %q if the service is already deployed without one", err, "cap.queue."+info.Path)
+	return err
 }
 
 // checkNames refuses an unnamed handler beside a named one of its topic. Waiting messages are stored under the

@@ -4,7 +4,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"reflect"
-	"regexp"
 	"runtime"
 	"strings"
 
@@ -36,13 +35,10 @@ func position(f runtime.Frame) string {
 	return fmt.Sprintf("%s:%d", f.File, f.Line)
 }
 
-// closureNumbers matches the part of a function's name that changes with the code around it.
-var closureNumbers = regexp.MustCompile(`\.(func)?\d+`)
-
 // codeOf returns a digest of the names of a handler and of the function that subscribes it. It tells
 // two roles of a program from two releases of one role.
 func codeOf(handler any, site runtime.Frame) string {
 	name := runtime.FuncForPC(reflect.ValueOf(handler).Pointer()).Name()
-	digest := ids.Derived(closureNumbers.ReplaceAllString(name, ""), closureNumbers.ReplaceAllString(site.Function, ""))
+	digest := ids.Derived(name, site.Function)
 	return hex.EncodeToString(digest[:])
 }

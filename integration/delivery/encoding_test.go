@@ -42,7 +42,7 @@ func back[T any](name string, msg any, want T) value {
 }
 
 func values() []value {
-	type point struct{ X, Y int }
+	type point struct{ X, Y *int }
 	return []value{
 		back[*point]("nil to pointer", nil, nil), back("nil to struct", nil, point{}), back("nil to string", nil, ""),
 		back[[]byte]("nil to bytes", nil, nil), back("nil to int", nil, 0), back("nil to raw", nil, json.RawMessage("null")),

@@ -36,7 +36,7 @@ func TestOptionsLoadThroughConfigLibraries(t *testing.T) {
 
 func TestLoadFileReadsOrRefusesEveryLayout(t *testing.T) {
 	t.Parallel()
-	want := gocap.Options{FailedRetryCount: 5, AllowedReplyTopics: []string{""}}
+	want := gocap.Options{FailedRetryCount: 5, AllowedReplyTopics: []string{}}
 	marshalled, err := yaml.Marshal(map[string]any{"cap": gocap.Settings{"failed_retry_count": 5, "allowed_reply_topics": want.AllowedReplyTopics}})
 	if err != nil {
 		t.Fatal(err)

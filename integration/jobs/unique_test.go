@@ -114,10 +114,7 @@ func TestInboxDropsAJobThatTheOutboxHasForgotten(t *testing.T) {
 		t.Helper()
 		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
 		j := new(harness.Journal)
-		bus := startWorker(t, store, harness.Subscribe("job", func(_ context.Context, job string) error {
-			j.Add(job)
-			return subscribe.Reject(harness.ErrRollback)
-		}))
+		bus := startWorker(t, store, harness.Subscribe("job", j.Handle))
 		op, id := operatorOf(t, bus), cap.IDFor("job", "17")
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "job", "first", cap.WithID(id)))
 		harness.WaitStoreIdle(t, store)
@@ -127,7 +124,7 @@ func TestInboxDropsAJobThatTheOutboxHasForgotten(t *testing.T) {
 		harness.WaitStoreIdle(t, store)
 		j.Exactly(t, []string{"first"})
 
-		_, err = op.RetryMatching(t.Context(), operator.Filter{Box: operator.Received, MessageID: id}, operator.Bulk{})
+		_, err = op.Replay(t.Context(), operator.Filter{Box: operator.Received, MessageID: id}, operator.Bulk{ConfirmReplay: true})
 		harness.Must(t, err)
 		harness.WaitStoreIdle(t, store)
 		j.Exactly(t, []string{"first", "first"})

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -112,7 +113,7 @@ func TestOverlongNamesAreRefused(t *testing.T) {
 				}
 			}
 			tooLong := len(name)+len(".v1") > limit // the name of the queue
-			if err := start("", subscribe.To("t", handler, subscribe.Group(name))); tooLong != (err != nil) || tooLong && !strings.Contains(err.Error(), "at most 255") {
+			if err := start("", subscribe.To("t", handler, subscribe.Group(name), subscribe.Name(fmt.Sprint(char, bytes, "n")))); tooLong != (err != nil) || tooLong && !strings.Contains(err.Error(), "at most 255") {
 				t.Errorf("a group of %d bytes: %v", len(name), err)
 			}
 			tooLong = len(name)+len("pre..v1") > limit

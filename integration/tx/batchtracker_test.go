@@ -115,7 +115,7 @@ func TestRowLevelSecurityInSharedTransactions(t *testing.T) {
 			harness.ExecPostgres(t, dsn, `CREATE OR REPLACE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
 				$$BEGIN INSERT INTO checked VALUES (concat_ws(' ', NEW.id, NEW.tenant, current_setting('app.tenant'))); RETURN NULL; END$$`)
 			bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), asTenant(enter), declare, harness.WithSubscriptions(
-				subscribe.ToBatch("entry", gormstore.Handle(insertAll), subscribe.Batch(8, 200*time.Millisecond)),
+				subscribe.ToBatch("entry", gormstore.Handle(insertAll), subscribe.Name("entry"), subscribe.Batch(8, 200*time.Millisecond)),
 				subscribe.To("entry", gormstore.Handle(insert), subscribe.Name("shared"), subscribe.SharedTx(8), subscribe.Concurrency(1))))
 			var out []cap.Outgoing
 			for _, tenant := range slices.Repeat([]string{"acme", "zeta"}, 4) {

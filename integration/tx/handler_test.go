@@ -291,7 +291,7 @@ func TestMessagesPublishedByHandlerAreSentWithoutPoll(t *testing.T) {
 		t.Helper()
 		s.start(t, memqueue.New(memqueue.Config{}),
 			harness.Subscribe("first", gormstore.Handle(func(ctx context.Context, _ *gorm.DB, m string) error { return cap.Publish(ctx, nil, "second", m) })),
-			subscribe.Reply("second", func(_ context.Context, m string) (string, error) { return m, nil }, subscribe.Group("g")),
+			subscribe.Reply("second", func(_ context.Context, m string) (string, error) { return m, nil }, subscribe.Group("g"), subscribe.Name("second")),
 			harness.Subscribe("second", func(ctx context.Context, m string) error {
 				return cap.Publish(ctx, nil, "fourth", m)
 			}, subscribe.Name("again")),

@@ -34,7 +34,7 @@ func Handle[T any](fn func(ctx context.Context, tx *gorm.DB, msg T) error) func(
 	}
 	// Only a handler that has made the mistake gets a wrapper, because programs take the *sql.Tx out of tx.
 	var endsTx atomic.Bool
-	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
+	return handlercall.TxWrapper(fn, func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("gormstore: Handle: %w", err)
@@ -57,7 +57,7 @@ func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) fun
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
+	return handlercall.TxWrapper(fn, func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("gormstore: SQLHandle: %w", err)

@@ -27,7 +27,7 @@ func Handle[T any](fn func(ctx context.Context, db *mongo.Database, msg T) error
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
+	return handlercall.TxWrapper(fn, func(ctx context.Context, msg T) error {
 		tx, err := storage.TxFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("mongodb: Handle: the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)

@@ -24,7 +24,7 @@ func Handle[T any](fn func(ctx context.Context, tx pgx.Tx, msg T) error) func(co
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
+	return handlercall.TxWrapper(fn, func(ctx context.Context, msg T) error {
 		inbox, err := storage.TxFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("pgxstore: Handle: the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)

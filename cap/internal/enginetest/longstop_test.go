@@ -185,3 +185,44 @@ func TestProgramThatRunsBrieflyCleansUpInTheEnd(t *testing.T) {
 		testrig.WantNumbers(t, s.charges, unacknowledged, 0)
 	})
 }
+
+func TestIDsStayWhileTheirDuplicatesAreBehindABacklog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newLongStop(t, cap.Options{})
+		duplicates := s.Queue.Sent()
+		s.Queue = memqueue.New(memqueue.Config{Linger: 30 * oneDay})
+		slow := subscribe.To("slow", func(context.Context, string) error {
+			testrig.Pause(2 * time.Second)
+			return nil
+		}, subscribe.Group("billing"))
+		s.Again(t, cap.Options{Transport: keepingQueue{s.Queue}, MaxInboxBacklog: 100, Concurrency: 2}, s.billing, s.mail, slow).Started(t)
+		for range 3000 {
+			s.Queue.Inject(&transport.Message{ID: cap.NewID(), Topic: "slow", Body: []byte(`""`)})
+		}
+		for _, m := range duplicates {
+			s.Queue.Inject(m)
+		}
+		testrig.Elapse(time.Hour)
+		testrig.WantNumbers(t, s.charges, unacknowledged, 0)
+	})
+}
+
+func TestIDsStayWhileARunningInstanceCannotStoreTheirDuplicates(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		opts := cap.Options{PollInterval: 10 * time.Second, SucceedMessageExpiredAfter: 2 * time.Hour}
+		r, faults := testrig.New(t, cap.Options{}).WithFaults(t, opts, subscribe.To("t", j.Handler))
+		r.Started(t)
+		testrig.Elapse(30 * time.Minute)
+		testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "a"))
+		testrig.Elapse(time.Second)
+		faults.Set(testrig.ErrInjected, "Accept")
+		r.Queue.Inject(r.Queue.Sent()[0])
+		testrig.Elapse(3 * time.Hour)
+		faults.Clear()
+		testrig.Elapse(10 * time.Minute)
+		j.Is(t, "a")
+	})
+}

@@ -273,7 +273,7 @@ func TestSlowMiddlewareNeitherLowersNorExceedsARate(t *testing.T) {
 
 // afterBegin is like gormstore.Handle.
 func afterBegin(fn func(context.Context, string) error) func(context.Context, string) error {
-	return handlercall.TxWrapper(func(ctx context.Context, s string) error {
+	return handlercall.TxWrapper(fn, func(ctx context.Context, s string) error {
 		if _, err := storage.TxFromContext(ctx); err != nil {
 			return err
 		}

@@ -9,11 +9,33 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
+	"github.com/capbus/gocap/internal/bridge/handlercall"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/subscribe"
 )
 
 func chargeOrder(context.Context, string) error { return nil }
 func shipOrder(context.Context, string) error   { return nil }
+
+func inTx(fn func(context.Context, string) error) func(context.Context, string) error {
+	return handlercall.TxWrapper(fn, fn)
+}
+
+// Up to 0.11.0, a program without DefaultGroupName had a group all the same, whose entry lists only topics.
+func TestLeavingTheFormerDefaultGroupIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const former = "cap.queue.github.com/capbus/gocap/cap/internal/enginetest"
+		r, sub := testrig.New(t, cap.Options{}), subscribe.To("order", chargeOrder)
+		entry := metadata.KnownGroup{Name: former, Version: "v1", Topics: []string{"order"}}
+		testrig.MustDo(t, metadata.Open[metadata.KnownGroup](r.Store, metadata.KnownGroups).Put(t.Context(), "old", entry, time.Hour))
+		err := r.Again(t, cap.Options{DefaultGroupName: "billing"}, sub).Start(t.Context())
+		if err == nil || !strings.Contains(err.Error(), `set DefaultGroupName to "`+former) {
+			t.Fatalf("Start returned %v", err)
+		}
+		r.Again(t, cap.Options{DefaultGroupName: former}, sub).Started(t)
+	})
+}
 
 func TestAChangeOfGroupIsRefused(t *testing.T) {
 	t.Parallel()
@@ -24,15 +46,21 @@ func TestAChangeOfGroupIsRefused(t *testing.T) {
 		old, next release
 		refused   bool
 	}{
-		"move":                   {release{stays, before}, release{stays, after}, true},
-		"move of a new function": {release{stays, before}, release{stays, subscribe.To("b", shipOrder, own)}, true},
-		"into an existing group": {release{stays, after}, release{stays, before}, true},
-		"renamed group":          {release{before}, release{after}, true},
-		"renamed, with one more": {release{before}, release{after, subscribe.To("c", shipOrder, own)}, true},
-		"added group":            {release{stays, before}, release{stays, before, after}, false},
-		"another name":           {release{stays, before}, release{stays, subscribe.To("b", chargeOrder, own, subscribe.Name("new"))}, false},
-		"role with fewer topics": {release{stays, before}, release{after}, false},
-		"role with other code":   {release{before}, release{subscribe.To("b", shipOrder, own)}, false},
+		"move":                               {release{stays, before}, release{stays, after}, true},
+		"move of a new function":             {release{stays, before}, release{stays, subscribe.To("b", shipOrder, own)}, true},
+		"into an existing group":             {release{stays, after}, release{stays, before}, true},
+		"renamed group":                      {release{before}, release{after}, true},
+		"renamed, with one more":             {release{before}, release{after, subscribe.To("c", shipOrder, own)}, true},
+		"added group":                        {release{stays, before}, release{stays, before, after}, false},
+		"another name":                       {release{stays, before}, release{stays, subscribe.To("b", chargeOrder, own, subscribe.Name("new"))}, false},
+		"role with fewer topics":             {release{stays, before}, release{after}, false},
+		"role with another wrapped function": {release{subscribe.To("b", inTx(chargeOrder))}, release{subscribe.To("b", inTx(shipOrder), own)}, false},
+		"renamed, with a wrapped function":   {release{subscribe.To("b", inTx(chargeOrder))}, release{subscribe.To("b", inTx(chargeOrder), own)}, true},
+		"role with another closure": {
+			release{subscribe.To("b", func(context.Context, string) error { return nil })},
+			release{subscribe.To("b", func(context.Context, string) error { return nil }, own)}, false,
+		},
+		"role with other code": {release{before}, release{subscribe.To("b", shipOrder, own)}, false},
 	} {
 		for _, fate := range []string{"runs", "has stopped", "was killed"} {
 			t.Run(name+"/the old instance "+fate, func(t *testing.T) {

@@ -291,3 +291,52 @@ func TestNewPublicationIsStoredBeforeItsAcknowledgement(t *testing.T) {
 		j.Is(t, "bad", "good")
 	})
 }
+
+func TestNewPublicationsOfOneKeyInOneBatchAllRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", refusingBad(j), subscribe.Ordered()))
+		for _, body := range []string{"bad 1", "bad 2", "bad 3", "bad 4"} {
+			testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", body, cap.WithKey("customer")))
+		}
+		testrig.Elapse(3 * time.Second)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		for _, m := range r.Queue.Sent() {
+			r.Queue.Inject(laterCopy(m, "good"+string(m.Body[4:6])))
+		}
+		testrig.MustDo(t, r.Start(t.Context()))
+		testrig.Elapse(time.Minute)
+		j.Is(t, "bad 1", "bad 2", "bad 3", "bad 4", "good 1", "good 2", "good 3", "good 4")
+	})
+}
+
+func TestNewPublicationLeavesTheFailedMessageOfAnotherTenant(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{TenantHeader: "tenant"}, subscribe.To("t", refusingBad(j)))
+		requestAgain(t, r, "bad of a", cap.WithHeader("tenant", "a"))
+		requestAgain(t, r, "of b", cap.WithHeader("tenant", "b"))
+		requestAgain(t, r, "of a", cap.WithHeader("tenant", "a"))
+		j.Is(t, "bad of a", "of a")
+	})
+}
+
+func TestGivingUpAlsoCancelsTheEarlierPublications(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", func(_ context.Context, s string) error {
+			j.Add(s)
+			return subscribe.Snooze(6 * time.Hour)
+		}))
+		requestAgain(t, r, "first")
+		dropped := requestAgain(t, r, "second")
+		testrig.Elapse(time.Hour)
+		testrig.Done(t, 1)(r.MustOperator(t).GiveUpMatching(t.Context(), operator.Filter{Box: operator.Received, MessageID: uniqueID()}, operator.Bulk{}))
+		inject(r, dropped)
+		requestAgain(t, r, "third")
+		j.Is(t, "first", "third")
+	})
+}

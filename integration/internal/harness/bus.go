@@ -34,7 +34,7 @@ const Never = 10 * time.Minute
 // order.
 func Options(s storage.Storage, tr transport.Transport, change ...func(*cap.Options)) cap.Options {
 	opts := cap.Options{
-		Storage: s, Transport: tr, Registry: &subscribe.Registry{},
+		Storage: s, Transport: tr, Registry: &subscribe.Registry{}, DefaultGroupName: "service",
 		Logger:         slog.New(slog.NewTextHandler(LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: ShortLease, PollInterval: 100 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
 		ImmediateRetries: 1, Concurrency: 4,

@@ -10,15 +10,40 @@ import (
 // wrappers return plain functions, which can carry no mark of their own.
 var txWrappers sync.Map //nolint:gochecknoglobals // it describes the program, not a bus
 
-// TxWrapper returns fn, and notes that its code takes the inbox transaction before it calls the
-// application's function. fn must be a function literal.
-func TxWrapper[T any](fn func(context.Context, T) error) func(context.Context, T) error {
-	txWrappers.LoadOrStore(reflect.ValueOf(fn).Pointer(), true)
-	return fn
+// question is a context with which a wrapper only says what it wraps.
+type question struct {
+	context.Context //nolint:containedctx // it is a context
+
+	wrapped any
 }
 
-// IsTxWrapper reports whether fn has the code of a function that was passed to TxWrapper.
+// TxWrapper returns a handler that calls fn, which takes the inbox transaction and then calls wrapped,
+// the application's function.
+func TxWrapper[T any](wrapped any, fn func(context.Context, T) error) func(context.Context, T) error {
+	handler := func(ctx context.Context, msg T) error {
+		if q, asked := ctx.(*question); asked {
+			q.wrapped = wrapped
+			return nil
+		}
+		return fn(ctx, msg)
+	}
+	txWrappers.LoadOrStore(reflect.ValueOf(handler).Pointer(), true)
+	return handler
+}
+
+// IsTxWrapper reports whether fn is a result of TxWrapper.
 func IsTxWrapper[T any](fn func(context.Context, T) error) bool {
 	_, ok := txWrappers.Load(reflect.ValueOf(fn).Pointer())
 	return ok
+}
+
+// Unwrapped returns the application's function in a result of TxWrapper, and any other function itself.
+func Unwrapped[T any](fn func(context.Context, T) error) any {
+	if !IsTxWrapper(fn) {
+		return fn
+	}
+	q := &question{Context: context.Background()}
+	var none T
+	_ = fn(q, none) // it only answers
+	return q.wrapped
 }

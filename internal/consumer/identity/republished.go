@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/internal/message/wire"
@@ -74,20 +75,28 @@ func (r *Resolver) Superseded(ctx context.Context, rec *storage.Record, scopes S
 		there := *rec
 		there.Version = scope.Version
 		there.Subscriber = scope.Subscriber
-		known, err := r.storedAs(ctx, &there)
+		known, err := r.rowOf(ctx, &there)
 		if err != nil {
 			return nil, err
 		}
 		if known == nil {
 			continue
 		}
-		before, fromBus := publishedAt(known)
-		if known.State() != storage.StateFailed || !fromBus || !published.After(before) {
+		before, fromBus := publishedAt(known.Record)
+		if known.State() != storage.StateFailed || !fromBus || !published.After(before) || givenUpSince(known, published) {
 			return nil, nil
 		}
 		if failed == nil {
-			failed = known
+			failed = known.Record
 		}
 	}
 	return failed, nil
+}
+
+// clockTolerance is how far a publisher's clock may be behind the database's.
+const clockTolerance = 10 * time.Second
+
+// givenUpSince reports whether an operator has given up a row after a publication, which that has cancelled too.
+func givenUpSince(row *storage.Row, published time.Time) bool {
+	return strings.HasPrefix(row.LastError, storage.GivenUpError) && row.UpdatedAt.Sub(published) > clockTolerance
 }

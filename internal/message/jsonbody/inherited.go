@@ -11,12 +11,14 @@ import (
 // encoded as its embedded field alone.
 func CheckInheritedEncoder(t reflect.Type) error {
 	embedded, others := splitFields(t)
-	if len(others) == 0 {
-		return nil
-	}
 	for _, f := range embedded {
-		if zero := encodeValue(newSample(f.Type)); zero != nil && bytes.Equal(zero, encodeValue(newSample(t))) {
+		zero := encodeValue(newSample(f.Type))
+		switch {
+		case zero == nil || !bytes.Equal(zero, encodeValue(newSample(t))):
+		case len(others) > 0:
 			return fmt.Errorf("%s is encoded as its embedded %s, so field %s would be lost; name the embedded field", t, f.Type, others[0].Name)
+		case f.Type.Kind() == reflect.Struct:
+			return CheckInheritedEncoder(f.Type)
 		}
 	}
 	return nil
@@ -25,9 +27,10 @@ func CheckInheritedEncoder(t reflect.Type) error {
 // splitFields returns the embedded fields that have an encoder, and the other fields that JSON would write.
 func splitFields(t reflect.Type) (embedded, others []reflect.StructField) {
 	for f := range t.Fields() {
+		promotesFields := f.Anonymous && Indirect(f.Type).Kind() == reflect.Struct && len(Fields(Indirect(f.Type))) > 0
 		if f.Anonymous && EncodesItself(Indirect(f.Type)) {
 			embedded = append(embedded, f)
-		} else if f.IsExported() && f.Tag.Get("json") != "-" {
+		} else if (f.IsExported() || promotesFields) && f.Tag.Get("json") != "-" {
 			others = append(others, f)
 		}
 	}

@@ -70,6 +70,12 @@ func TestCheckLoss(t *testing.T) {
 		"pointer's method": {struct{ N big.Int }{*big.NewInt(7)}, "use a pointer"},
 		"embedded time":    {stamped{at, 5}, "field Cents would be lost"},
 		"nested time":      {struct{ All []*stamped }{[]*stamped{nil, {at, 5}}}, "field Cents would be lost"},
+		"time in any":      {struct{ Data any }{map[string]any{"a": []any{stamped{at, 5}}}}, "field Cents would be lost"},
+		"embedded twice":   {struct{ stamped }{stamped{at, 5}}, "field Cents would be lost"},
+		"promoted beside a time": {struct {
+			time.Time
+			line
+		}{at, line{price}}, "field line would be lost"},
 		"embedded pointer": {struct {
 			*time.Time
 

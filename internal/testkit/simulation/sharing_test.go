@@ -26,7 +26,7 @@ func reportUndone(ctx context.Context) (keepOthers bool) {
 // wrapped marks a handler as one that runs in the inbox transaction, if the scenario says so.
 func wrapped[T any](s *subscription, fn func(context.Context, T) error) func(context.Context, T) error {
 	if s.beginsTx {
-		return handlercall.TxWrapper(func(ctx context.Context, v T) error { return fn(ctx, v) }) //nolint:gocritic // The mark belongs to the code of the function.
+		return handlercall.TxWrapper(fn, fn)
 	}
 	return fn
 }
