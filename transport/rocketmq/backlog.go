@@ -11,7 +11,10 @@ import (
 )
 
 // position is where a group stands in a queue.
-type position struct{ oldest, committed, end int64 }
+type position struct {
+	queue                  remoting.Queue
+	oldest, committed, end int64
+}
 
 func unread(positions []position) (n int) {
 	for _, p := range positions {
@@ -65,7 +68,7 @@ func (t *Transport) positions(ctx context.Context, group, topic string) (positio
 				if errs[id] = cmp.Or(oldestErr, committedErr, endErr); errs[id] == nil {
 					mu.Lock()
 					defer mu.Unlock()
-					positions = append(positions, position{oldest, committed, end})
+					positions = append(positions, position{q, oldest, committed, end})
 				}
 			})
 		}

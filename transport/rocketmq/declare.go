@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 
@@ -95,7 +96,7 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) error {
 	for _, topic := range t.sourceTopics(src) {
 		found, err := t.require(ctx, topic)
 		if err == nil && found.created && slices.Contains(declaredEarlier, topic) {
-			t.auditor.Lost(ctx, "topic %s disappeared and was created again, so group %s lacks what was in it; %s", topic, src.Group, broker.ResendAdvice)
+			t.reportLostTopic(ctx, src, topic)
 		}
 		if needsOperator(err) {
 			return classify(err)
@@ -104,6 +105,9 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) error {
 	}
 	if err := anySucceeded(errs); err != nil {
 		return classify(err)
+	}
+	if err := t.reportShorterQueues(ctx, src); err != nil {
+		t.cfg.Logger.WarnContext(ctx, "cannot check whether RocketMQ has lost messages before this start", slog.String("group", src.Group), slog.Any("err", err))
 	}
 	g := t.group(src)
 	g.mu.Lock()

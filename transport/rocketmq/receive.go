@@ -70,7 +70,7 @@ func (m *member) run(ctx context.Context, deliver func(context.Context, []transp
 		Skip:      func(r *record) bool { return r.unwanted },
 		Log:       func(r *record) string { return r.reader.id },
 		Partition: func(r *record) string { return r.reader.partition },
-		Release:   func(context.Context, []*record) {},
+		Release:   func(ctx context.Context, _ []*record) { m.recordLengths(ctx) },
 	}.Run(ctx, m.src, deliver)
 }
 
