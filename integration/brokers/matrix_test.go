@@ -123,7 +123,7 @@ func openWatermillAMQP(addr, version string) (transport.Transport, func() error,
 		return nil, nil, errors.Join(err, conn.Close())
 	}
 	tr := wmadapter.New(wmadapter.Config{
-		Name: "watermill-amqp", Destination: exchange, Wildcards: true, Publisher: pub,
+		Name: "watermill-amqp", Destination: exchange, Wildcards: true, Publisher: pub, AllowLoss: true,
 		Subscriber: func(queue string) (message.Subscriber, error) {
 			own := cfg
 			own.Queue.GenerateName = func(string) string { return queue }

@@ -99,10 +99,11 @@ func TestSendFailsAfterDeletion(t *testing.T) {
 	}
 }
 
-// The quota of the checks is far below that of messages, and must not hold those up.
+// The quota of the checks is far below that of messages. With AllowLoss, it does not hold those up.
 func TestDeletionAfterUncheckedSendIsReported(t *testing.T) {
 	t.Parallel()
 	a := fullTier(t)
+	a.cfg.AllowLoss = true
 	a.Intercept(func(r *awssim.Request) *awssim.Response {
 		if r.Action == "sns:GetSubscriptionAttributes" {
 			return r.Refuse(http.StatusBadRequest, "Throttling")

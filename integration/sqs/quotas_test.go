@@ -151,6 +151,7 @@ func TestKnownTopicsMoveWithoutListings(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, v *virtual) {
 		t.Helper()
+		v.cfg.AllowLoss = true
 		v.deploy("g.v1", "a", "b")
 		publisher := v.open()
 		harness.Must(t, send(t, publisher, "a", "0"))

@@ -128,13 +128,14 @@ func TestStopWarnsOfUncheckedTopics(t *testing.T) {
 	}
 }
 
-// Messages go unchecked to a topic of the sender's own group while the first listing is throttled.
+// With AllowLoss, messages go unchecked to a topic of the sender's own group while the first listing is throttled.
 func TestFinishReportsTopicThatWasNeverListed(t *testing.T) {
 	t.Parallel()
 	for _, recreated := range []bool{false, true} {
 		inVirtualTime(t, func(t *testing.T, v *virtual) {
 			t.Helper()
 			log := v.logged()
+			v.cfg.AllowLoss = true
 			tr := v.open()
 			harness.Must(t, tr.Declare(t.Context(), transport.Source{Group: "g", Topics: []string{"a"}}))
 			v.Limit(listing, 0)

@@ -43,6 +43,84 @@ func TestExistingQueueWithoutSubscriptionAfterThrottledStart(t *testing.T) {
 	})
 }
 
+func TestMessageWaitsWhileItsCheckHasNoAnswer(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		action, code string
+		status       int
+		copies       int
+	}{
+		"throttled subscription": {"sns:GetSubscriptionAttributes", "Throttling", http.StatusBadRequest, 1},
+		"throttled queue":        {"sqs:GetQueueUrl", "RequestThrottled", http.StatusBadRequest, 1},
+		"failing subscription":   {"sns:GetSubscriptionAttributes", "InternalError", http.StatusInternalServerError, 1},
+		"throttled listing":      {listing, "Throttling", http.StatusBadRequest, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inVirtualTime(t, func(t *testing.T, v *virtual) {
+				t.Helper()
+				v.deploy("g.v1", "a")
+				var seen harness.Journal
+				bus := harness.Start(t, v.bus(&seen, "a"))
+				v.Intercept(func(r *awssim.Request) *awssim.Response {
+					if r.Action == c.action {
+						return r.Refuse(c.status, c.code)
+					}
+					return nil
+				})
+				harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "a", "m"))
+				time.Sleep(3 * time.Minute)
+				harness.WantReason(t, bus, c.code)
+				if n := v.Requests("sns:PublishBatch"); n != c.copies {
+					t.Errorf("published %d copies, want %d", n, c.copies)
+				}
+				v.Intercept(func(*awssim.Request) *awssim.Response { return nil })
+				time.Sleep(5 * time.Minute)
+				seen.Exactly(t, []string{"m"})
+				if h := bus.Health(t.Context()); !h.OK {
+					t.Errorf("reported %q", h.Reasons)
+				}
+			})
+		})
+	}
+}
+
+func TestMessageOutlastsDeletionDuringThrottledCheck(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, v *virtual) {
+		t.Helper()
+		const check = "sns:GetSubscriptionAttributes"
+		v.deploy("g", "a")
+		bus := harness.Start(t, v.bus(nil))
+		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "a", "before"))
+		time.Sleep(time.Second)
+		v.Limit(check, 0)
+		v.Unsubscribe("a.fifo", "g.fifo")
+		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "a", "during"))
+		time.Sleep(10 * time.Second)
+		v.Limit(check, 30)
+		seen := v.receive(v.open(), "g", "a")
+		time.Sleep(10 * time.Minute)
+		seen.Exactly(t, []string{"before", "during"})
+	})
+}
+
+func TestBacklogDrainsAtCheckQuotaWithoutCopies(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, v *virtual) {
+		t.Helper()
+		v.deploy("g", "a")
+		v.Limit("sns:GetSubscriptionAttributes", 1)
+		tr := v.open()
+		for range 20 {
+			harness.Must(t, send(t, tr, "a", ""))
+		}
+		if n := v.Requests("sns:PublishBatch"); n != 20 {
+			t.Errorf("20 messages took %d requests", n)
+		}
+	})
+}
+
 func TestRecordedSubscriptionFoundMissingIsNotAssumed(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, v *virtual) {

@@ -43,7 +43,7 @@ func openAMQP(tb testing.TB) wmadapter.Config {
 	})
 	return wmadapter.Config{
 		Name: "watermill-amqp", Destination: "RabbitMQ " + exchange, Wildcards: true, Subscriptions: 3, MaxTopic: 255,
-		Publisher: pub,
+		Publisher: pub, AllowLoss: true, // it ignores the messages that RabbitMQ returns
 		Subscriber: func(group string) (message.Subscriber, error) {
 			c := cfg(group)
 			queues <- c.Queue.GenerateName("")

@@ -41,7 +41,7 @@ func openKafka(tb testing.TB) wmadapter.Config {
 	return wmadapter.Config{
 		Name: "watermill-kafka", Destination: "kfake", MaxMessage: 900_000, // of sarama's 1 MB
 		TopicName: wmadapter.Names("-.", 249),
-		Publisher: pub,
+		Publisher: pub, KeepsLog: true,
 		Subscriber: wmadapter.PerTopic(func(group, name string) (message.Subscriber, error) {
 			c := wmkafka.DefaultSaramaSubscriberConfig()
 			c.Consumer.Offsets.Initial = sarama.OffsetOldest // else a new group misses what is there

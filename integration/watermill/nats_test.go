@@ -59,7 +59,7 @@ func openNATSAt(tb testing.TB, url string) wmadapter.Config {
 	return wmadapter.Config{
 		Name: "watermill-nats", Destination: "NATS " + stream, MaxMessage: 700_000, // base64 in 1 MB
 		TopicName: func(topic string) string { return "gocap." + id + "." + names(topic) },
-		Publisher: pub,
+		Publisher: pub, KeepsLog: true,
 		Subscriber: wmadapter.PerTopic(func(group, subject string) (message.Subscriber, error) {
 			name := wmadapter.Names("-", 60)(group + " " + subject)
 			_, err := js.AddConsumer(stream, &nats.ConsumerConfig{

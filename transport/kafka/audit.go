@@ -69,7 +69,7 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 	slices.Sort(names)
 	topics, describeErr := t.describe(ctx, names)
 	settings, settingsErr := t.settings(ctx, kmsg.ConfigResourceTypeTopic, names, []string{
-		"min.insync.replicas", "unclean.leader.election.enable", "cleanup.policy", "retention.ms", "retention.bytes", "max.message.bytes",
+		minInSync, uncleanElection, "cleanup.policy", "retention.ms", "retention.bytes", "max.message.bytes",
 	})
 	var offsetMinutes int64
 	if subscribes {
@@ -110,10 +110,10 @@ func (t *Transport) risks(name, value string, replicas int, offsetMinutes int64)
 		}
 	}
 	switch name {
-	case "min.insync.replicas":
+	case minInSync:
 		add(number == 1, oneCopy)
 		add(number > int64(replicas), fmt.Sprintf("which exceeds the replication factor %d, Kafka confirms fewer copies or refuses all messages", replicas))
-	case "unclean.leader.election.enable":
+	case uncleanElection:
 		add(value == "true", "a Kafka failover can lose confirmed messages")
 	case "cleanup.policy":
 		add(strings.Contains(value, "compact"), "Kafka keeps only the latest message of each key, and refuses messages without one")

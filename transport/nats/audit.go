@@ -47,6 +47,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 	}
 	risk(cfg.Storage == jetstream.MemoryStorage, "has memory storage, so a restart loses its messages")
 	risk(cfg.Replicas < 2, "has one replica, so a power failure can lose the latest messages unless the server has sync_interval: always")
+	risk(cfg.Replicas == 2, "has two replicas, so it stops while either node is down; give it three")
 	risk(cfg.Retention == jetstream.InterestPolicy, "has interest retention, which discards messages that have no consumer yet")
 	risk(cfg.MaxAge > 0, "deletes messages after max_age "+cfg.MaxAge.String()+", even if they are unread")
 	risk(cfg.Discard == jetstream.DiscardOld && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0) || cfg.MaxMsgsPerSubject > 0 && !cfg.DiscardNewPerSubject,

@@ -15,6 +15,7 @@ import (
 // Error codes of the JetStream API.
 const (
 	codeAccountFull         = 10002
+	codeNoPeers             = 10005
 	codeServerFull          = 10023
 	codeMaxConsumers        = 10026
 	codeMaxStreams          = 10027
@@ -45,7 +46,7 @@ func remedy(err error) string {
 	case hasCode(err, codeMaxStreamBytes):
 		return "lower Config.MaxBytes, or raise the account's disk_max_stream_bytes"
 	case hasCode(err, codeNoStorage):
-		return "lower Config.MaxBytes, or raise the account's max_file or the server's max_file_store"
+		return "lower Config.MaxBytes, or raise the account's max_file, which counts each replica, or the server's max_file_store"
 	case hasCode(err, codeMaxStreams):
 		return "raise the account's max_streams; each bus version needs two"
 	case hasCode(err, codeMaxConsumers):

@@ -7,10 +7,10 @@ import (
 )
 
 // Pulsar's clients also accept persistent://tenant/namespace/topic, tenant/namespace/topic and the
-// name of a partition. In the released layout, each of those is escaped to a topic of its own, which
-// may have a backlog. Only Config.DotNetCAP escapes nothing, so only it can resolve them.
+// name of a partition. Escaping would make each of those a topic of its own. Only Config.DotNetCAP
+// escapes nothing, so only it can resolve a full name.
 
-var pulsarSyntax = regexp.MustCompile(`persistent://|^public/default/|` + partitionMarker + `\d+$`)
+var partitionSuffix = regexp.MustCompile(partitionMarker + `\d+$`)
 
 // localName removes the transport's namespace from a topic of .NET CAP.
 func (s *shared) localName(topic string) string {
@@ -21,14 +21,19 @@ func (s *shared) localName(topic string) string {
 	return topic
 }
 
-// checkTopic refuses a topic that .NET CAP would not find. Otherwise it records, for Audit, the first
-// topic that has another meaning to Pulsar's clients.
+// checkTopic refuses a full name that it cannot resolve, and a topic that .NET CAP would not find. It
+// records, for Audit, the first topic that Pulsar's clients would take for a partition.
 func (t *Transport) checkTopic(topic string) error {
+	const remedy = "use the short name of the whole topic, and set Config.Namespace"
 	name := t.localName(topic)
-	if t.cfg.Topic != "" || !t.hasPulsarSyntax(name) {
+	switch {
+	case t.cfg.Topic != "":
+		return t.checkName(name)
+	case t.isFullName(name):
+		return fmt.Errorf("the topic %q is a full name, and would share no messages with the Pulsar topic of that name; %s", topic, remedy)
+	case !strings.Contains(name, partitionMarker) || !partitionSuffix.MatchString(name): // this runs for every message
 		return t.checkName(name)
 	}
-	const remedy = "use the short name of the whole topic, and set Config.Namespace"
 	if err := t.checkName(name); err != nil {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
@@ -39,12 +44,14 @@ func (t *Transport) checkTopic(topic string) error {
 	return nil
 }
 
-func (s *shared) hasPulsarSyntax(topic string) bool {
-	if !strings.Contains(topic, "/") && !strings.Contains(topic, partitionMarker) { // this runs for every message
+// isFullName leaves other topics with slashes alone, such as home/kitchen/lamp.
+func (s *shared) isFullName(topic string) bool {
+	if !strings.Contains(topic, "/") {
 		return false
 	}
 	tenant, _, _ := strings.Cut(s.cfg.Namespace, "/")
-	return pulsarSyntax.MatchString(topic) || strings.HasPrefix(topic, tenant+"/") && strings.Count(topic, "/") == 2
+	inTenant := strings.HasPrefix(topic, tenant+"/") && strings.Count(topic, "/") == 2
+	return inTenant || strings.HasPrefix(topic, "public/default/") || strings.HasPrefix(strings.TrimPrefix(topic, "non-"), "persistent://")
 }
 
 // spellings returns the topics by their local names. A message can be delivered under only one spelling.

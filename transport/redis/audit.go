@@ -43,8 +43,8 @@ func (t *Transport) unsafeSettings(ctx context.Context) (risks []string, _ error
 		return nil, err
 	}
 	t.readSizeLimit(ctx)
-	if policy := info["maxmemory_policy"]; strings.HasPrefix(policy, "allkeys") && info["maxmemory"] != "0" {
-		risks = append(risks, "Redis can evict streams with maxmemory-policy "+policy+"; set it to noeviction")
+	if info.evictsStreams() {
+		risks = append(risks, "Redis can evict streams with maxmemory-policy "+info["maxmemory_policy"]+"; set it to noeviction")
 	}
 	if risk := t.replicationRisk(info); risk != "" {
 		risks = append(risks, risk)

@@ -38,6 +38,9 @@ type Config struct {
 	// bus lists the subscriptions of up to 10 topics that it receives and 10 that it sends, so with
 	// more topics each is checked less often. Defaults to 30 s.
 	RefreshInterval time.Duration
+	// AllowLoss lets a message count as sent when AWS throttles or fails the check that its topic
+	// still has a subscription. By default, it waits in the outbox.
+	AllowLoss bool
 	// Destination replaces Traits.Destination, on which the instances of a service must agree.
 	Destination string
 	// Logger reports lost messages. Defaults to slog.Default().

@@ -41,6 +41,9 @@ type route struct {
 	unchecked time.Time // when a message last counted as sent without one
 	trouble   error     // why the last check had no answer
 	resume    time.Time // checks pause until then
+
+	unanswered error     // the result of a Send since a check had no answer
+	askAgain   time.Time // when that check may be repeated
 }
 
 func (t *Transport) routeOf(topic string) *route {
@@ -167,7 +170,8 @@ func (t *Transport) delay(r *route, refusal error) error {
 }
 
 // keepTarget lets messages go to a known subscription after a listing has failed. What a declared queue
-// knows counts only until the first listing, because the subscription may since have been found missing.
+// knows cannot be checked, so it needs Config.AllowLoss. It counts only until the first listing, because the
+// subscription may since have been found missing.
 func (t *Transport) keepTarget(r *route, err error) (subscription, error) {
 	age := t.routeAge()
 	r.mu.Lock()
@@ -175,7 +179,7 @@ func (t *Transport) keepTarget(r *route, err error) (subscription, error) {
 	r.failure = err
 	if r.target.arn == "" {
 		known := t.knownTarget(r.topic)
-		if kind := kindOf(err); known.endpoint == "" || !r.listed.IsZero() || kind != throttled && kind != outage {
+		if kind := kindOf(err); !t.cfg.AllowLoss || known.endpoint == "" || !r.listed.IsZero() || kind != throttled && kind != outage {
 			return subscription{}, t.delay(r, sendError(err))
 		}
 		// Sends are unchecked until a listing succeeds.
@@ -243,8 +247,8 @@ func (t *Transport) brokenTarget(topic string, s subscription, err error) error 
 }
 
 // checkTarget returns a result for n messages that SNS has confirmed, unless their target still exists.
-// Without an answer they count as sent: checks have a lower quota than messages, and on a slow
-// server the same messages would be repeated forever.
+// They count as sent without an answer if the check is forbidden, or if the Send has no time left for it:
+// on a slow link the same messages would be repeated forever.
 func (t *Transport) checkTarget(ctx context.Context, r *route, target subscription, n int) error {
 	if target.endpoint == "" {
 		return nil
@@ -254,7 +258,7 @@ func (t *Transport) checkTarget(ctx context.Context, r *route, target subscripti
 	paused := began.Before(r.resume) || target.arn == ""
 	r.mu.Unlock()
 	if !paused {
-		if err = t.probe(ctx, target); kindOf(err) == missing {
+		if err = t.probeWithinQuota(ctx, target); kindOf(err) == missing {
 			t.dropTarget(ctx, r, target)
 		}
 	}
@@ -267,6 +271,8 @@ func (t *Transport) checkTarget(ctx context.Context, r *route, target subscripti
 		return t.brokenTarget(r.topic, target, err)
 	case paused:
 		r.unchecked = began
+	case t.needsAnswer(ctx, err):
+		return t.awaitAnswer(r, err)
 	case kindOf(err) == denied:
 		r.unchecked = began
 		r.trouble = classify(err)

@@ -75,7 +75,10 @@ func (t *Transport) sendAll(ctx context.Context, byTopic map[string][]outgoing, 
 	}
 	topics := slices.Collect(maps.Values(byTopic))
 	_ = concurrently(topics, maxRequests, func(all []outgoing) (err error) {
-		all[0].target, err = t.findTarget(sending, t.routeOf(all[0].topic))
+		r := t.routeOf(all[0].topic)
+		if all[0].target, err = t.findTarget(sending, r); err == nil {
+			err = t.checkAnswers(sending, r, all[0].target)
+		}
 		if errors.Is(err, transport.ErrUnroutable) { // an archive, or a subscription that is not listed yet, can get the optional ones
 			all = slices.DeleteFunc(slices.Clone(all), func(o outgoing) bool { return o.optional })
 		}

@@ -60,8 +60,15 @@ type Config struct {
 	// unclassified counts as an attempt, unless it is a network error or a timeout.
 	// Defaults to the heuristic described in the package comment.
 	Outcome func(err error) error
-	// Routing declares that Outcome reports ErrUnroutable. Defaults to false.
+	// Routing declares that Outcome reports ErrUnroutable for a message without a subscriber.
+	// A Config with a Publisher needs Routing, KeepsLog or AllowLoss, unless it has NoQueue.
 	Routing bool
+	// KeepsLog declares that the broker keeps a message for groups that subscribe later,
+	// as Kafka and JetStream do, and that a new group starts at the oldest message.
+	KeepsLog bool
+	// AllowLoss accepts that a message is lost if it is sent before its subscriber exists,
+	// as with watermill-amqp.
+	AllowLoss bool
 	// Check reports whether the broker is usable. An idle Receive also calls it every
 	// 10 s and returns its error, because most subscribers hide a lost connection.
 	// ctx always has a deadline. Defaults to a check that always succeeds.
@@ -108,6 +115,9 @@ func (c Config) validate() error {
 	}
 	bad(c.Publisher == nil && c.Subscriber == nil, "neither Publisher nor Subscriber is set; a bus that sends needs the first, one that receives the second")
 	bad(c.Routing && c.Outcome == nil, "Routing needs an Outcome that returns transport.ErrUnroutable")
+	bad(c.Publisher != nil && !c.Routing && !c.KeepsLog && !c.AllowLoss && !c.NoQueue,
+		"a message that is sent before its subscriber exists may be lost; set Routing if Outcome reports such a message, "+
+			"KeepsLog if the broker keeps it, or AllowLoss; see docs/watermill.md")
 	for name, n := range map[string]int{
 		"Subscriptions": c.Subscriptions, "MaxTopic": c.MaxTopic, "MaxMessage": c.MaxMessage,
 		"Publishers": c.Publishers, "BatchSize": c.BatchSize,

@@ -20,6 +20,27 @@ func TestValidateNamesEveryProblem(t *testing.T) {
 	}
 }
 
+func TestPublisherMustSayWhatBecomesOfUnroutableMessages(t *testing.T) {
+	t.Parallel()
+	err := over(new(foreign), func(c *wmadapter.Config) { c.AllowLoss = false }).Validate()
+	for _, want := range []string{"Routing", "KeepsLog", "AllowLoss"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the error does not name %s: %v", want, err)
+		}
+	}
+	for name, cfg := range map[string]wmadapter.Config{
+		"Routing":       {Publisher: new(foreign), Routing: true, Outcome: func(err error) error { return err }},
+		"KeepsLog":      {Publisher: new(foreign), KeepsLog: true},
+		"AllowLoss":     {Publisher: new(foreign), AllowLoss: true},
+		"NoQueue":       {Publisher: new(foreign), NoQueue: true},
+		"only receives": {Subscriber: wmadapter.Shared(new(foreign))},
+	} {
+		if err := wmadapter.New(cfg).Validate(); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 func TestNamesAreDifferentAndPlain(t *testing.T) {
 	t.Parallel()
 	const limit = 40

@@ -15,6 +15,7 @@ func Example() {
 	tr := wmadapter.New(wmadapter.Config{
 		Name:       "gochannel",
 		Publisher:  ch,
+		AllowLoss:  true, // gochannel has its messages only in memory
 		Subscriber: wmadapter.Shared(ch),
 	})
 	ctx, stop := context.WithCancel(context.Background())

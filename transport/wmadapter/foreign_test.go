@@ -42,7 +42,7 @@ func (f *foreign) Close() error {
 }
 
 func over(f *foreign, more ...func(*wmadapter.Config)) *wmadapter.Transport {
-	cfg := wmadapter.Config{Publisher: f, Subscriber: func(string) (message.Subscriber, error) { return f, nil }}
+	cfg := wmadapter.Config{Publisher: f, AllowLoss: true, Subscriber: func(string) (message.Subscriber, error) { return f, nil }}
 	for _, set := range more {
 		set(&cfg)
 	}

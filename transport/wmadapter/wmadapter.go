@@ -17,7 +17,9 @@
 //
 // # Sending
 //
-// A message counts as stored when Publish returns nil, even if it has no subscriber.
+// A message counts as stored when Publish returns nil, so the Publisher must wait for the
+// broker's confirmation. Config.Routing, Config.KeepsLog or Config.AllowLoss must say
+// what becomes of a message without a subscriber.
 // Config.Outcome classifies errors. Without it, an error counts as an attempt only if
 // the message fails repeatedly while others are published. Network errors and
 // timeouts never count; a panic always does.

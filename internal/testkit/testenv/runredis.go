@@ -8,7 +8,7 @@ import (
 // RunRedis starts a Redis that writes nothing to the disk, for a benchmark. The caller removes the server.
 func RunRedis(ctx context.Context, dir string) (*Server, error) {
 	k := redis()
-	s, err := k.own(own{dir: dir, watch: true, settings: k.fast})
+	s, err := k.own(own{dir: dir, watch: true, settings: []string{"save=''"}})
 	if err != nil {
 		return nil, err
 	}
