@@ -224,10 +224,10 @@ type kafkaCluster struct {
 	admin  *kadm.Client
 }
 
-func startKafkaCluster(t *testing.T) kafkaCluster {
+func startKafkaCluster(t *testing.T, settings ...string) kafkaCluster {
 	t.Helper()
 	nodes := testenv.StartKafkaCluster(t, func(int) []string {
-		return []string{"broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500", "unclean.leader.election.interval.ms=1000"}
+		return append([]string{"broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500", "unclean.leader.election.interval.ms=1000"}, settings...)
 	})
 	brokers := nodes[0].DSN + "," + nodes[1].DSN + "," + nodes[2].DSN
 	client := kafkaClient(t, brokers)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,11 +62,14 @@ func redisLayout(name, stream string) layout {
 }
 
 // runRedis starts a server in a mode that testenv cannot probe. The first line of the
-// configuration is completed with a free port.
+// configuration is completed with a free port. The server has an append-only file unless config says otherwise.
 func runRedis(t *testing.T, portSetting, config string, args ...string) (addr string) {
 	t.Helper()
 	dir, port := t.TempDir(), testenv.FreePort(t)
 	file := filepath.Join(dir, "redis.conf")
+	if !slices.Contains(args, "--sentinel") {
+		config = "appendonly yes\nappendfsync no\n" + config
+	}
 	harness.Must(t, os.WriteFile(file, fmt.Appendf(nil, "%s %d\nbind 127.0.0.1\ndir %q\n%s\n", portSetting, port, dir, config), 0o600))
 	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), append([]string{file}, args...)...) //nolint:gosec // the tests choose the arguments
 	harness.Must(t, cmd.Start())
@@ -135,7 +139,7 @@ func TestRedisCluster(t *testing.T) {
 	roundTrip(t, tr)
 	bus, seen := listen(t, tr, "#", subscribe.Group("unordered"))
 	seen.WaitFor(t, harness.PublishRange(t, bus, "user.created", 10, 20))
-	wantNote(t, bus, "appendonly")
+	wantNote(t, bus, "appendfsync no")
 }
 
 func TestRedisWithRedisCLI(t *testing.T) {
@@ -187,8 +191,8 @@ func TestRedisTrimsOnlyAcknowledged(t *testing.T) {
 // C106, C109: the stream is trimmed, rewound and flushed by another client.
 func TestRedisReportsLoss(t *testing.T) {
 	t.Parallel()
-	url := "redis://" + runRedis(t, "port", "maxmemory 1gb\nmaxmemory-policy allkeys-lru")
-	tr, client := closing(t, redis.New(redis.Config{URL: url, RefreshInterval: refresh})), redisClient(t, url)
+	url := "redis://" + runRedis(t, "port", stockRedis+"\n"+evictingRedis)
+	tr, client := closing(t, redis.New(redis.Config{URL: url, RefreshInterval: refresh, AllowLoss: true})), redisClient(t, url)
 	declare(t, tr, "g", "order.placed")
 	send(t, tr, "order.placed", "deleted", "kept")
 	harness.Must(t, client.XTrimMaxLen(t.Context(), "order.placed", 1).Err())

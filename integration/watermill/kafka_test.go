@@ -20,6 +20,12 @@ func TestKafka(t *testing.T) {
 	suite(t, openKafka, false)
 }
 
+func TestKafkaKeepsLog(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	keepsLog(t, openKafka(t))
+}
+
 func BenchmarkKafka(b *testing.B) { bench(b, openKafka) }
 
 // openKafka has a broker in memory. Each topic of a group is a consumer group: as

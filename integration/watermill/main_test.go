@@ -1,8 +1,10 @@
 package watermill
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"github.com/capbus/gocap/internal/message/ids"
@@ -22,6 +24,24 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 func unit() string {
 	id := ids.New()
 	return fmt.Sprintf("%x", id[10:])
+}
+
+// keepsLog checks that a set-up with KeepsLog delivers what was sent before its first subscriber.
+func keepsLog(t *testing.T, cfg wmadapter.Config) {
+	t.Helper()
+	tr := start(t, cfg)
+	ctx, cancel := context.WithTimeout(t.Context(), wait)
+	defer cancel()
+	check(t, tr.Send(ctx, []*transport.Message{{ID: unit(), Topic: "early", Body: []byte("{}")}})[0])
+	var received atomic.Bool
+	check(t, tr.Receive(ctx, transport.Source{Group: "late", Topics: []string{"early"}, Window: 1}, func(_ context.Context, batch []transport.Delivery) {
+		received.Store(true)
+		check(t, batch[0].Ack())
+		cancel()
+	}))
+	if !received.Load() {
+		t.Error("the message is lost")
+	}
 }
 
 // suite runs the conformance suite.

@@ -25,6 +25,11 @@ func TestNATS(t *testing.T) {
 	suite(t, openNATS, false)
 }
 
+func TestNATSKeepsLog(t *testing.T) {
+	t.Parallel()
+	keepsLog(t, openNATS(t))
+}
+
 func BenchmarkNATS(b *testing.B) { bench(b, openNATS) }
 
 // openNATS has a stream of its own, and a durable consumer for each group and topic

@@ -1,0 +1,193 @@
+package brokers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/redis"
+	"github.com/capbus/gocap/transport/transporttest"
+)
+
+const (
+	stockRedis    = "appendonly no"
+	evictingRedis = "maxmemory 1gb\nmaxmemory-policy allkeys-lru"
+)
+
+func TestRedisStartRefusesServerThatLosesMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ server, refusal string }{
+		"stock":                {stockRedis, "appendonly yes"},
+		"evicting":             {evictingRedis, "noeviction"},
+		"stock without CONFIG": {stockRedis + "\nrename-command CONFIG \"\"", "Config.AllowLoss"},
+		"without CONFIG":       {`rename-command CONFIG ""`, ""},
+		"without INFO":         {`rename-command INFO ""`, ""},
+		"without WAIT":         {`rename-command WAIT ""`, ""},
+		"no memory limit":      {"maxmemory-policy allkeys-lru", ""},
+		"volatile policy":      {"maxmemory 1gb\nmaxmemory-policy volatile-lru", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := redis.Config{URL: "redis://" + runRedis(t, "port", c.server), RefreshInterval: refresh}
+			if c.refusal != "" {
+				wantRefusal(t, redis.New(cfg), c.refusal)
+				cfg.AllowLoss = true
+			}
+			roundTrip(t, redis.New(cfg))
+		})
+	}
+}
+
+func TestRedisKillLosesNothing(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	server := testenv.StartRedis(t, "appendfsync=everysec") // the default
+	tr := closing(t, redis.New(redis.Config{URL: server.DSN, RefreshInterval: refresh}))
+	publisher := harness.Start(t, newBus(t, tr))
+	want := harness.PublishRange(t, publisher, "order.placed", 0, 100)
+	waitSent(t, publisher)
+	harness.Must(t, server.Kill())
+	harness.Must(t, server.Start(t.Context()))
+	_, seen := listen(t, tr, "order.placed")
+	seen.WaitFor(t, want)
+}
+
+// A server reports that it has no append-only file while it reads that file.
+func TestRedisIsNotRefusedWhileLoading(t *testing.T) {
+	t.Parallel()
+	addr := runRedis(t, "port", stockRedis)
+	dial := func(_ context.Context, kind, addr string) (net.Conn, error) {
+		return rewriter{"\nloading:0", "\nloading:1"}.Dial(kind, addr)
+	}
+	tr := closing(t, redis.New(redis.Config{Options: &goredis.UniversalOptions{Addrs: []string{addr}, Dialer: dial}}))
+	if err := tr.Verify(t.Context()); !errors.Is(err, transport.ErrUnavailable) {
+		t.Errorf("Verify returned %v", err)
+	}
+}
+
+// The replica misses the last writes of its primary, and has no replica of its own afterwards.
+func TestRedisFailoverLosesNothing(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	primary := testenv.StartRedis(t, "appendonly=no")
+	link := testenv.NewHole(t, primary.Addr)
+	replica := redisReplica(t, link.Addr, 1)
+	var current atomic.Pointer[string]
+	current.Store(&primary.Addr)
+	dial := func(ctx context.Context, kind, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, kind, *current.Load())
+	}
+	tr := closing(t, redis.New(redis.Config{RefreshInterval: refresh, Options: &goredis.UniversalOptions{Addrs: []string{primary.Addr}, Dialer: dial}}))
+	publisher := harness.Start(t, newBus(t, tr))
+	want := harness.PublishRange(t, publisher, "order.placed", 0, 50)
+	waitSent(t, publisher)
+
+	link.Swallow()
+	client := redisClient(t, primary.DSN)
+	stored := client.XLen(t.Context(), "order.placed").Val()
+	want = append(want, harness.PublishRange(t, publisher, "order.placed", 50, 100)...)
+	testwait.Eventually(t, "the primary has messages that the replica lacks", func() bool {
+		return client.XLen(t.Context(), "order.placed").Val() > stored
+	})
+	harness.Must(t, primary.Kill())
+	harness.Must(t, redisClient(t, replica.DSN).Do(t.Context(), "replicaof", "no", "one").Err())
+	current.Store(&replica.Addr)
+	bus, seen := listen(t, tr, "order.placed")
+	seen.WaitFor(t, want)
+	wantHealthy(t, publisher, bus)
+}
+
+func TestRedisWaitsWhileAReplicaIsConnected(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", "")
+	tr := closing(t, redis.New(redis.Config{URL: "redis://" + addr, RefreshInterval: refresh}))
+	harness.Must(t, redisSend(t, tr, "alone"))
+
+	link := testenv.NewHole(t, addr)
+	replica := redisReplica(t, link.Addr, 1)
+	link.Swallow()
+	testwait.Eventually(t, "a send waits for the new replica", func() bool { return errors.Is(redisSend(t, tr, ""), transport.ErrUnavailable) })
+	harness.Must(t, redisSend(t, closing(t, redis.New(redis.Config{URL: "redis://" + addr, AllowLoss: true})), "hasty"))
+
+	harness.Must(t, replica.Kill())
+	link.Open()
+	testwait.Eventually(t, "the transport recovers without the replica", func() bool { return tr.Check(t.Context()) == nil })
+	harness.Must(t, redisSend(t, tr, "alone again"))
+}
+
+func TestRedisOnlySendersNeedWait(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", "")
+	redisReplica(t, addr, 1)
+	wantRefusal(t, redisAs(t, addr, redisPublisherACL+" +info", redis.Config{}), "WAIT")
+	bus, seen := listen(t, closing(t, redisAs(t, addr, redisConsumerACL+" +info", redis.Config{})), "order.placed")
+	for _, rules := range []string{"", " +info +wait"} {
+		publisher := harness.Start(t, newBus(t, closing(t, redisAs(t, addr, redisPublisherACL+rules, redis.Config{}))))
+		seen.WaitFor(t, harness.PublishRange(t, publisher, "order.placed", seen.Len(), seen.Len()+1))
+		wantHealthy(t, publisher, bus)
+	}
+}
+
+// Hosted servers have no append-only file, and no replica for a while after a failover.
+func TestRedisServiceStartsWhileTheReplicaIsGone(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", stockRedis)
+	client := redisClient(t, "redis://"+addr)
+	harness.Must(t, redisReplica(t, addr, 1).Kill())
+	testwait.Eventually(t, "the replica has left", func() bool { return client.InfoMap(t.Context()).Item("Replication", "connected_slaves") == "0" })
+	bus, seen := listen(t, closing(t, redis.New(redis.Config{URL: "redis://" + addr, RefreshInterval: refresh})), "order.placed")
+	want := harness.PublishRange(t, bus, "order.placed", 0, 3)
+	wantReason(t, bus, "lost its replica")
+	redisReplica(t, addr, 1)
+	seen.WaitFor(t, want)
+}
+
+func TestRedisShardsAreCheckedOneByOne(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	nodes := shardedRedisCluster(t, 2, 2)
+	cfg := redis.Config{DotNetCAP: true, Sharded: true, Options: &goredis.UniversalOptions{Addrs: []string{nodes[0].Addr}, IsClusterMode: true}}
+	for _, node := range nodes {
+		harness.Must(t, node.client.Do(t.Context(), "config", "set", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru").Err())
+		wantRefusal(t, redis.New(cfg), "noeviction")
+		harness.Must(t, node.client.ConfigSet(t.Context(), "maxmemory", "0").Err())
+	}
+}
+
+// BenchmarkRedisReplica shows the cost of waiting for a replica, which AllowLoss turns off.
+func BenchmarkRedisReplica(b *testing.B) {
+	for _, replicas := range []int{0, 1} {
+		settings := []string{"appendfsync=everysec", "repl-diskless-sync-delay=0", "save=''"}
+		primary := testenv.StartRedis(b, settings...)
+		client := goredis.NewClient(&goredis.Options{Addr: primary.Addr})
+		b.Cleanup(func() { _ = client.Close() })
+		if replicas > 0 {
+			testenv.StartRedis(b, append(settings, "replicaof="+strings.Replace(primary.Addr, ":", " ", 1))...)
+			testwait.Eventually(b, "the replica is online", func() bool { return client.Wait(b.Context(), 1, refresh).Val() == 1 })
+		}
+		for _, allowLoss := range []bool{true, false} {
+			b.Run(fmt.Sprintf("replicas=%d/AllowLoss=%t", replicas, allowLoss), func(b *testing.B) {
+				transporttest.Bench(b, func(b *testing.B) transport.Transport {
+					b.Helper()
+					harness.Must(b, client.FlushAll(b.Context()).Err())
+					tr := redis.New(redis.Config{URL: primary.DSN, AllowLoss: allowLoss})
+					b.Cleanup(func() { harness.Must(b, tr.Close()) })
+					return tr
+				})
+			})
+		}
+	}
+}
