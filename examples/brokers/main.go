@@ -1,6 +1,8 @@
 // Command brokers runs the same business code on the transport that a flag selects.
 //
 //	go run ./examples/brokers -transport redis -address redis://localhost:6379
+//
+// Start that server with redis-server --appendonly yes.
 package main
 
 import (
