@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -105,6 +106,51 @@ func TestRedisFailoverLosesNothing(t *testing.T) {
 	bus, seen := listen(t, tr, "order.placed")
 	seen.WaitFor(t, want)
 	wantHealthy(t, publisher, bus)
+}
+
+// Sentinel promotes the replica while the old primary still takes writes.
+func TestRedisPlannedFailoverLosesNothing(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	primary := runRedis(t, "port", "")
+	replica := redisReplica(t, primary, 1)
+	addr := runRedis(t, "port", "sentinel monitor main "+strings.Replace(primary, ":", " ", 1)+" 1", "--sentinel")
+	sentinel := goredis.NewSentinelClient(&goredis.Options{Addr: addr})
+	t.Cleanup(func() { _ = sentinel.Close() })
+	tr := closing(t, redis.New(redis.Config{RefreshInterval: refresh, Options: &goredis.UniversalOptions{Addrs: []string{addr}, MasterName: "main"}}))
+	publisher := harness.Start(t, newBus(t, tr))
+	want := harness.PublishRange(t, publisher, "order.placed", 0, 1)
+	waitSent(t, publisher)
+
+	testwait.Eventually(t, "Sentinel starts the failover", func() bool { return sentinel.Failover(t.Context(), "main").Err() == nil })
+	testwait.Eventually(t, "the failover ends", func() bool {
+		time.Sleep(refresh) // so that the transport counts the replicas for each message
+		want = append(want, harness.PublishRange(t, publisher, "order.placed", len(want), len(want)+1)...)
+		return strings.HasSuffix(replica.Addr, ":"+sentinel.Master(t.Context(), "main").Val()["port"])
+	})
+	_, seen := listen(t, closing(t, redis.New(redis.Config{URL: replica.DSN})), "order.placed")
+	seen.WaitFor(t, want)
+}
+
+// The sender is idle while the replica is promoted, so no WAIT of its own fails.
+func TestRedisOldPrimaryConfirmsNothingAfterAPromotion(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", "")
+	client := redisClient(t, "redis://"+addr)
+	replica := redisReplica(t, addr, 1)
+	tr := closing(t, redis.New(redis.Config{URL: "redis://" + addr, RefreshInterval: refresh}))
+	send(t, tr, "order.placed", "before")
+	stored := client.XLen(t.Context(), "order.placed").Val()
+	harness.Must(t, redisClient(t, replica.DSN).Do(t.Context(), "replicaof", "no", "one").Err())
+	testwait.Eventually(t, "the replica has left", func() bool { return client.InfoMap(t.Context()).Item("Replication", "connected_slaves") == "0" })
+	time.Sleep(refresh) // the count of the replicas expires
+	if err := redisSend(t, tr, "after"); !errors.Is(err, transport.ErrUnavailable) {
+		t.Errorf("Send returned %v", err)
+	}
+	if n := client.XLen(t.Context(), "order.placed").Val(); n != stored {
+		t.Errorf("%d copies are stored", n-stored)
+	}
 }
 
 func TestRedisWaitsWhileAReplicaIsConnected(t *testing.T) {
