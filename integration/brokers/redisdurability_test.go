@@ -172,6 +172,24 @@ func TestRedisWaitsWhileAReplicaIsConnected(t *testing.T) {
 	harness.Must(t, redisSend(t, tr, "alone again"))
 }
 
+func TestRedisClusterWaitsForItsReplica(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	nodes := redisCluster(t, 2)
+	primary, replica := nodes[0], nodes[1]
+	harness.Must(t, primary.client.ConfigSet(t.Context(), "repl-diskless-sync-delay", "0").Err())
+	harness.Must(t, replica.client.ClusterReplicate(t.Context(), primary.id).Err())
+	testwait.Eventually(t, "the replica is online", func() bool { return primary.client.Wait(t.Context(), 1, refresh).Val() == 1 })
+	tr := redisInCluster(t, 0, nodes...)
+	send(t, tr, "order.placed", "replicated")
+	harness.Must(t, replica.client.Do(t.Context(), "client", "pause", time.Hour.Milliseconds(), "write").Err())
+	if err := redisSend(t, tr, "waiting"); !errors.Is(err, transport.ErrUnavailable) {
+		t.Errorf("Send returned %v", err)
+	}
+	harness.Must(t, replica.client.ClientUnpause(t.Context()).Err())
+	send(t, tr, "order.placed", "waiting")
+}
+
 func TestRedisOnlySendersNeedWait(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
