@@ -20,6 +20,12 @@ func TestKafka(t *testing.T) {
 	suite(t, openKafka, false)
 }
 
+func TestKafkaKeepsLog(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	keepsLog(t, openKafka(t))
+}
+
 func BenchmarkKafka(b *testing.B) { bench(b, openKafka) }
 
 // openKafka has a broker in memory. Each topic of a group is a consumer group: as
@@ -41,7 +47,7 @@ func openKafka(tb testing.TB) wmadapter.Config {
 	return wmadapter.Config{
 		Name: "watermill-kafka", Destination: "kfake", MaxMessage: 900_000, // of sarama's 1 MB
 		TopicName: wmadapter.Names("-.", 249),
-		Publisher: pub,
+		Publisher: pub, KeepsLog: true,
 		Subscriber: wmadapter.PerTopic(func(group, name string) (message.Subscriber, error) {
 			c := wmkafka.DefaultSaramaSubscriberConfig()
 			c.Consumer.Offsets.Initial = sarama.OffsetOldest // else a new group misses what is there
