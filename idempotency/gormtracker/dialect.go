@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/durable"
 	"github.com/capbus/gocap/internal/sqltx/database/pgstandby"
 )
 
@@ -134,8 +135,9 @@ func postgres() *dialect {
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash bytea PRIMARY KEY,\n\tadded_at timestamptz NOT NULL\n)",
 			"CREATE INDEX IF NOT EXISTS {index} ON {table} (added_at)",
 		},
-		check:  "SELECT key_hash, added_at FROM {table} LIMIT 0",
-		take:   pgstandby.FlagSkipped("INSERT INTO {table} (key_hash, added_at) VALUES ($1, clock_timestamp()) ON CONFLICT (key_hash) DO NOTHING", 1),
+		check: "SELECT key_hash, added_at FROM {table} LIMIT 0",
+		take: pgstandby.FlagSkipped("INSERT INTO {table} (key_hash, added_at) VALUES ($1, CASE WHEN "+durable.Postgres+" THEN clock_timestamp() END)"+
+			" ON CONFLICT (key_hash) DO NOTHING", 1),
 		seen:   "SELECT 1 + " + pgstandby.Configured + "::int FROM {table} WHERE key_hash = $1",
 		forget: "DELETE FROM {table} WHERE key_hash = $1",
 		purge: "DELETE FROM {table} WHERE key_hash IN (SELECT key_hash FROM {table} " +

@@ -195,7 +195,7 @@ func restrictedMariaDB(t *testing.T) (publisher, consumer transport.Transport) {
 // mariaDBFailover promotes a semi-synchronous replica, and moves the address to it.
 func mariaDBFailover(t *testing.T) (opener, []func()) {
 	t.Helper()
-	primary := testenv.StartMariaDB(t, "server-id=1", "log-bin=binlog", "binlog-format=ROW",
+	primary := testenv.StartMariaDB(t, "server-id=1", "log-bin=binlog", "sync-binlog=1", "binlog-format=ROW",
 		"rpl-semi-sync-master-enabled=1", "rpl-semi-sync-master-wait-point=AFTER_SYNC", "rpl-semi-sync-master-timeout=3600000")
 	replica := testenv.StartMariaDB(t, "server-id=2", "rpl-semi-sync-slave-enabled=1")
 	host, port, err := net.SplitHostPort(primary.Addr)

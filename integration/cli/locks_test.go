@@ -9,6 +9,8 @@ import (
 	"time"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
@@ -263,4 +265,45 @@ func TestDoctorPassesWhereItCannotCheckLocks(t *testing.T) {
 		a.exec("ALTER FUNCTION pg_blocking_pids RENAME TO missing") // in this database only
 		a.run(0, "doctor").has("info locks the server does not show its idle transactions")
 	})
+}
+
+// stall begins a statement that locks row 1 and then waits for its client. It returns the session's id.
+func (a accounts) stall() int {
+	a.t.Helper()
+	if a.kind == "mariadb" {
+		tx := a.db.Begin()
+		a.t.Cleanup(func() { tx.Rollback() })
+		session := harness.Int(a.t, tx, "SELECT CONNECTION_ID() FROM accounts WHERE id = 1 FOR UPDATE")
+		rows, err := tx.Raw("SELECT REPEAT('x', 100000) FROM seq_1_to_100000").Rows() //nolint:rowserrcheck,sqlclosecheck // they stay unread
+		harness.Must(a.t, err)
+		a.t.Cleanup(func() { _ = rows.Close() })
+		return session
+	}
+	conn, err := pgconn.Connect(a.t.Context(), a.dsn)
+	harness.Must(a.t, err)
+	session := int(conn.PID())
+	harness.Must(a.t, conn.Exec(a.t.Context(), "BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE").Close())
+	conn.Frontend().SendQuery(&pgproto3.Query{String: "COPY accounts FROM STDIN"})
+	harness.Must(a.t, conn.Frontend().Flush())
+	a.t.Cleanup(func() { _ = conn.Conn().Close() })
+	return session
+}
+
+func TestDoctorListsAStatementThatWaitsForItsClient(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"postgres", "mariadb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			a := newAccounts(t, kind)
+			blocker := a.stall()
+			updated := a.update(1)
+			problems := lockProblems(a.waitForLocks(impatientDoctor, "waits for its client in a statement"))
+			if len(problems) != 1 || !strings.HasPrefix(problems[0].Detail, fmt.Sprintf("session %d of ", blocker)) {
+				t.Fatalf("got %v, want only session %d", problems, blocker)
+			}
+			_, statement, _ := strings.Cut(problems[0].Remedy, ": ")
+			a.exec(statement)
+			harness.Must(t, testwait.Receive(t, "the update", updated))
+		})
+	}
 }

@@ -104,7 +104,7 @@ func (d driver) store(tb testing.TB, pool gorm.ConnPool) *gormstore.Store {
 	}
 	db, err := gorm.Open(dialector, &gorm.Config{Logger: logger.Discard})
 	must(tb, err)
-	s := gormstore.New(db, gormstore.Config{})
+	s := gormstore.New(db, gormstore.Config{AllowLoss: d == mattn}) // its database does not wait for the disk
 	tb.Cleanup(func() { must(tb, s.Close()) })
 	return s
 }

@@ -52,7 +52,7 @@ func open(db string) (books, error) {
 		store, err := postgres.Open(db, postgres.Config{GORM: cfg, MaxConns: 10})
 		return sqlBooks{store}, err
 	}
-	store, err := sqlite.Open(db, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: time.Minute, GORM: cfg})
+	store, err := sqlite.Open(db, sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: time.Minute, GORM: cfg})
 	return sqlBooks{store}, err
 }
 

@@ -84,7 +84,6 @@ func TestMariaDBRestartsUnderLoad(t *testing.T) {
 
 func privateMariaDB(t *testing.T) (*testenv.Server, *gormstore.Store) {
 	t.Helper()
-	// Without a binary log, a crash can undo a commit whose message was already sent.
 	server := testenv.StartMariaDB(t, "log-bin=binlog", "sync-binlog=1")
 	admin, err := harness.Open("mariadb", server.DSN, 1)
 	harness.Must(t, err)

@@ -155,7 +155,7 @@ func TestNoSecretInAnyText(t *testing.T) {
 }
 
 func secretSQLite(s *leakCheck) {
-	store, err := sqlite.Open(harness.SQLitePath(s.t), sqlite.Config{Synchronous: "NORMAL", BusyTimeout: harness.BusyTimeout, GORM: s.gorm()})
+	store, err := sqlite.Open(harness.SQLitePath(s.t), sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: harness.BusyTimeout, GORM: s.gorm()})
 	s.open(store, err)
 	names := map[bool][2]string{true: {"cap_received", "gone"}, false: {"gone", "cap_received"}}
 	s.setDown = func(down bool) {

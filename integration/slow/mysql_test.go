@@ -88,7 +88,7 @@ func startMariaDB(t *testing.T, settings ...string) *gormstore.Store {
 
 func TestSemiSynchronousReplication(t *testing.T) {
 	t.Parallel()
-	store := startMariaDB(t, "log-bin=binlog", "server-id=1", "rpl-semi-sync-master-wait-point=AFTER_SYNC")
+	store := startMariaDB(t, "log-bin=binlog", "sync-binlog=1", "server-id=1", "rpl-semi-sync-master-wait-point=AFTER_SYNC")
 	db := store.DB()
 	harness.Must(t, db.Exec("CREATE TABLE effects (id int)").Error)
 	harness.Must(t, db.Exec("CREATE TABLE stock (id int PRIMARY KEY) SELECT 1 AS id").Error)

@@ -82,7 +82,7 @@ func dialects() []dialect {
 	}, {
 		name: "sqlite",
 		open: func(addr, _ string) (*gormstore.Store, error) {
-			return sqlite.Open(addr, sqlite.Config{Synchronous: "NORMAL", GORM: quietly()})
+			return sqlite.Open(addr, sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, GORM: quietly()})
 		},
 		number: "INTEGER PRIMARY KEY AUTOINCREMENT",
 		now:    "CAST(unixepoch('subsec') * 1000000 AS INTEGER)",

@@ -39,7 +39,7 @@ func databases() []database {
 			"sqlite",
 			func(tb testing.TB) string { tb.Helper(); return filepath.Join(tb.TempDir(), "tracking.db") },
 			func(dsn string) (*gormstore.Store, error) {
-				return sqlite.Open(dsn, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: testwait.Timeout, GORM: quiet()})
+				return sqlite.Open(dsn, sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: testwait.Timeout, GORM: quiet()})
 			},
 		},
 		{"postgres", postgresDatabase, func(dsn string) (*gormstore.Store, error) {

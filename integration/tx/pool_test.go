@@ -34,7 +34,7 @@ func ordinary(tb testing.TB, conns int, prepare bool) *gormstore.Store {
 	pool, err := db.DB()
 	harness.Must(tb, err)
 	pool.SetMaxOpenConns(conns)
-	store := gormstore.New(db, gormstore.Config{})
+	store := gormstore.New(db, gormstore.Config{AllowLoss: true})
 	tb.Cleanup(func() { harness.Must(tb, errors.Join(store.Close(), pool.Close())) })
 	return store
 }

@@ -97,7 +97,7 @@ func readAndPlace(ctx context.Context, s *harness.Service, prefix string) error 
 // serve runs a bus on a SQLite file that waits only so long for its writer.
 func serve(t *testing.T, wait time.Duration, opts cap.Options, subs ...subscribe.Subscription) (*cap.Bus, *gorm.DB) {
 	t.Helper()
-	store, err := sqlite.Open(harness.SQLitePath(t), sqlite.Config{Synchronous: "NORMAL", BusyTimeout: wait})
+	store, err := sqlite.Open(harness.SQLitePath(t), sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: wait})
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = store.Close() })
 	opts.Storage, opts.Transport, opts.Registry, opts.Subscriptions = store, memqueue.New(memqueue.Config{}), &subscribe.Registry{}, subs

@@ -11,7 +11,7 @@ import (
 // idleTransactionAge is how long a session may be idle in a transaction before doctor reports it.
 const idleTransactionAge = time.Minute
 
-// idleSession is a session that is idle in a transaction and has locks. Its statements are
+// idleSession is a session that has locks and waits for its client. Its statements are
 // never read, because they can contain data or credentials.
 type idleSession struct {
 	id           int64
@@ -19,6 +19,7 @@ type idleSession struct {
 	idle         time.Duration
 	blocks       bool // another session is waiting for one of its locks
 	ambiguous    bool // the server does not tell it from others that may have that lock
+	inStatement  bool // it waits in the middle of a statement, whose age is idle
 }
 
 // checkLocks finds the locks that a vanished or frozen client has left behind.
@@ -35,11 +36,13 @@ func (d doctor) checkLocks(ctx context.Context) ([]finding, error) {
 }
 
 // postgresIdleSessions includes aborted transactions, which keep the locks that they took before a savepoint.
-// A transaction that has locked a row has a backend_xid.
-const postgresIdleSessions = `SELECT pid, coalesce(usename, ''), coalesce(host(client_addr), 'a Unix socket'), seconds, blocks, false FROM (
+// A transaction that has locked a row has a backend_xid. An active session counts while it waits for its client, as in a
+// stalled COPY. The server shows only when its statement began.
+const postgresIdleSessions = `SELECT pid, coalesce(usename, ''), coalesce(host(client_addr), 'a Unix socket'), seconds, blocks, false, state = 'active' FROM (
 	SELECT *, extract(epoch FROM clock_timestamp() - state_change)::bigint AS seconds,
 		pid IN (SELECT unnest(pg_blocking_pids(l.pid)) FROM pg_catalog.pg_locks l WHERE NOT granted) AS blocks
-	FROM pg_catalog.pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'
+	FROM pg_catalog.pg_stat_activity WHERE datname = current_database()
+		AND (state LIKE 'idle in transaction%' OR state = 'active' AND wait_event IN ('ClientRead', 'ClientWrite'))
 ) AS idle WHERE blocks OR backend_xid IS NOT NULL ORDER BY pid`
 
 func (s sqlStore) checkPostgresLocks(ctx context.Context, age time.Duration) ([]finding, error) {
@@ -67,19 +70,23 @@ func (s sqlStore) checkPostgresLocks(ctx context.Context, age time.Duration) ([]
 	return findings, nil
 }
 
+// mysqlClientWaits are the states of a statement that waits for its client, in MariaDB and in MySQL.
+const mysqlClientWaits = `'Writing to net', 'Reading from net', 'Reading file', 'Sending to client', 'Receiving from client'`
+
 // mysqlIdleSessions takes a query for pairs of a waiting and a blocking transaction. A server can have the
 // databases of other services, so the session, or one that waits for it, must be using this service's.
 // MariaDB gives the id 0 to all transactions that have only shared locks, so a wait for one counts only if it is this service's.
 func mysqlIdleSessions(waits string) string {
 	return `WITH session AS (
-		SELECT t.trx_id, t.trx_state, t.trx_lock_structs, p.id, p.user, p.host, p.command, p.time, DATABASE() IS NULL OR p.db IN (DATABASE(), ?) AS ours
+		SELECT t.trx_id, t.trx_state, t.trx_lock_structs, p.id, p.user, p.host, p.command, p.state, p.time, DATABASE() IS NULL OR p.db IN (DATABASE(), ?) AS ours
 		FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id
 	), waits (waiting, blocking) AS (` + waits + `)
-	SELECT s.id, s.user, s.host, s.time, count(CASE WHEN s.trx_id <> 0 OR waiter.ours THEN waits.blocking END) > 0, s.trx_id = 0
+	SELECT s.id, s.user, s.host, s.time, count(CASE WHEN s.trx_id <> 0 OR waiter.ours THEN waits.blocking END) > 0, s.trx_id = 0, s.command <> 'Sleep'
 	FROM session s LEFT JOIN waits ON waits.blocking = s.trx_id
 		LEFT JOIN session waiter ON waiter.trx_id = waits.waiting AND waiter.trx_state = 'LOCK WAIT'
-	WHERE s.command = 'Sleep' AND s.trx_lock_structs > 0 AND (s.ours OR waiter.ours AND s.trx_id <> 0)
-	GROUP BY s.trx_id, s.id, s.user, s.host, s.time ORDER BY s.id`
+	WHERE (s.command = 'Sleep' OR s.state IN (` + mysqlClientWaits + `))
+		AND s.trx_lock_structs > 0 AND (s.ours OR waiter.ours AND s.trx_id <> 0)
+	GROUP BY s.trx_id, s.id, s.user, s.host, s.time, s.command ORDER BY s.id`
 }
 
 func (s sqlStore) checkMySQLLocks(ctx context.Context, age time.Duration) ([]finding, error) {
@@ -128,7 +135,7 @@ func (s sqlStore) idleSessions(ctx context.Context, query string, args ...any) (
 	for rows.Next() {
 		var session idleSession
 		var seconds int64
-		if err := rows.Scan(&session.id, &session.user, &session.client, &seconds, &session.blocks, &session.ambiguous); err != nil {
+		if err := rows.Scan(&session.id, &session.user, &session.client, &seconds, &session.blocks, &session.ambiguous, &session.inStatement); err != nil {
 			return nil, err
 		}
 		session.idle = time.Duration(seconds) * time.Second
@@ -142,7 +149,7 @@ func (s sqlStore) idleSessions(ctx context.Context, query string, args ...any) (
 func lockFindings(sessions []idleSession, age time.Duration, endFormat string) (findings []finding) {
 	notBlocking := 0
 	for _, s := range sessions {
-		if s.idle <= age {
+		if s.idle <= age || s.inStatement && !s.blocks {
 			continue
 		}
 		if !s.blocks {
@@ -153,8 +160,12 @@ func lockFindings(sessions []idleSession, age time.Duration, endFormat string) (
 		if s.ambiguous {
 			effect = "may block others; the server does not say which holder of shared locks does"
 		}
+		state := "has been idle in a transaction for"
+		if s.inStatement {
+			state = "waits for its client in a statement that has run for"
+		}
 		findings = append(findings, problem(
-			fmt.Sprintf("session %d of %s from %s has been idle in a transaction for %s and %s", s.id, s.user, s.client, s.idle, effect),
+			fmt.Sprintf("session %d of %s from %s %s %s and %s", s.id, s.user, s.client, state, s.idle, effect),
 			"If its client is gone or frozen, roll it back with: "+fmt.Sprintf(endFormat, s.id)))
 	}
 	if notBlocking > 0 {

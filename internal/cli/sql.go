@@ -36,6 +36,10 @@ type sqlStore struct {
 	schema string // as in --schema
 }
 
+// acceptsAnyServer is the AllowLoss of a store on MySQL. The command line sends nothing, and must work beside a
+// service that has that option.
+const acceptsAnyServer = true
+
 func (l location) openSQL() (*gormstore.Store, error) {
 	silent := &gorm.Config{Logger: logger.Discard}
 	switch address.Detect(l.address) {
@@ -45,7 +49,7 @@ func (l location) openSQL() (*gormstore.Store, error) {
 		if l.lazy {
 			return l.openMySQLLazily()
 		}
-		return mysql.Open(l.address, mysql.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
+		return mysql.Open(l.address, mysql.Config{Schema: l.schema, TablePrefix: l.prefix, AllowLoss: acceptsAnyServer, GORM: silent})
 	case address.KindSQLite:
 		return l.openSQLite(silent)
 	}
@@ -61,7 +65,7 @@ func (l location) openMySQLLazily() (*gormstore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the MySQL address %w", err)
 	}
-	connector, err := mysqlpool.Connector(dsn, settings)
+	connector, err := mysqlpool.Connector(dsn, settings, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +78,7 @@ func (l location) openMySQLLazily() (*gormstore.Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, pool.Close())
 	}
-	return gormstore.New(db, gormstore.Config{Schema: l.schema, TablePrefix: l.prefix, Closer: pool}), nil
+	return gormstore.New(db, gormstore.Config{Schema: l.schema, TablePrefix: l.prefix, AllowLoss: acceptsAnyServer, Closer: pool}), nil
 }
 
 // openSQLite avoids sqlite.Open for an existing file, because that would change its

@@ -35,6 +35,9 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 		inserted = make(dialect.IDSet, len(recs))
 		return m.s.afterCollision(ctx, storage.Inbox, m.insertAll(ctx, tx, recs, inserted))
 	})
+	if err == nil && len(inserted) == 0 {
+		err = m.flushDuplicates(ctx)
+	}
 	if err != nil {
 		return nil, m.failed("insert into", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/sqltx/database/durable"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -21,22 +22,53 @@ const (
 	splitTimeout = time.Second
 )
 
-// auditReads updates splitReads, and leaves it unchanged after an error. Without a replica it costs one statement.
+// refusesReads reports whether polls must not use their results, because those may be stale.
+func (s *Store) refusesReads() bool { return s.splitReads.Load() && !s.cfg.AllowLoss }
+
+// poll is retryTransient for a read whose rows the engines send or handle. While the store refuses its reads,
+// poll repeats the audit instead, so that the engines resume once the proxy is corrected.
+func (s *Store) poll(ctx context.Context, read func() error) error {
+	return s.retryTransient(ctx, func() error {
+		if s.refusesReads() {
+			s.auditReads(ctx)
+		}
+		if s.refusesReads() {
+			return durable.Refusal(splitReadsRisk)
+		}
+		return read()
+	})
+}
+
+// auditReads updates splitReads, and leaves it unchanged after an error.
 func (s *Store) auditReads(ctx context.Context) {
 	d, ok := s.d.(dialect.ReadOnlyReporter)
 	if !ok {
 		return
 	}
-	if !s.splitReads.Load() {
-		if readOnly, err := isReadOnly(ctx, d, s.reader); err != nil || !readOnly {
-			return
-		}
+	if !s.splitReads.Load() && !s.meetsReplica(ctx, d) {
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, splitTimeout)
 	defer cancel()
 	if split, err := s.readsDiffer(ctx, d); err == nil {
 		s.splitReads.Store(split)
 	}
+}
+
+// meetsReplica reports whether a plain read reaches a read-only server. It takes several samples the first
+// time, which decides whether a bus starts, and one later.
+func (s *Store) meetsReplica(ctx context.Context, d dialect.ReadOnlyReporter) bool {
+	samples := splitSamples
+	if s.readsAudited.Load() {
+		samples = 1
+	}
+	for range samples {
+		if readOnly, err := isReadOnly(ctx, d, s.reader); err != nil || readOnly {
+			return err == nil
+		}
+	}
+	s.readsAudited.Store(true)
+	return false
 }
 
 // readsDiffer stays on one connection, because after a failover a pool can have connections to both servers.

@@ -24,6 +24,9 @@ type Config struct {
 	Schema      string
 	Binders     []storage.TxBinder
 
+	// AllowLoss is as in gormstore.Config.
+	AllowLoss bool
+
 	// MaxConns limits the size of the pool. Idle connections are closed after three
 	// minutes. Defaults to 20.
 	MaxConns int
@@ -73,5 +76,5 @@ func (c Config) gormConfig() *gorm.Config {
 }
 
 func (c Config) store(pool io.Closer) gormstore.Config {
-	return gormstore.Config{TablePrefix: c.TablePrefix, Schema: c.Schema, Binders: c.Binders, Closer: pool}
+	return gormstore.Config{TablePrefix: c.TablePrefix, Schema: c.Schema, Binders: c.Binders, AllowLoss: c.AllowLoss, Closer: pool}
 }

@@ -33,6 +33,9 @@ import (
 type Config struct {
 	// Schema and TablePrefix are as in gormstore.Config.
 	Schema, TablePrefix string
+
+	// AllowLoss is as in gormstore.Config.
+	AllowLoss bool
 }
 
 // New returns a store on pool, which the caller continues to own. It does not connect or fail:
@@ -47,7 +50,7 @@ type Config struct {
 //
 // The store's DB runs on the same pool, for gorm, database/sql and gormtracker.
 func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
-	store := gormstore.Config{Schema: cfg.Schema, TablePrefix: cfg.TablePrefix}
+	store := gormstore.Config{Schema: cfg.Schema, TablePrefix: cfg.TablePrefix, AllowLoss: cfg.AllowLoss}
 	if pool == nil {
 		return unusable(errors.New("pgxstore: the pool is nil"), store)
 	}

@@ -13,7 +13,10 @@ import (
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
-func normal(c *sqlite.Config) { c.Synchronous = "NORMAL" }
+func normal(c *sqlite.Config) {
+	c.Synchronous = "NORMAL"
+	c.AllowLoss = true
+}
 
 // BenchmarkBegin is what the bounded waiting costs: an empty transaction of the
 // store's pool against one of the plain *sql.DB.

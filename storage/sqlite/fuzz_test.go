@@ -51,7 +51,7 @@ func FuzzFile(f *testing.F) {
 		if _, err := address.SQLite("file:" + url.PathEscape(filepath.Join(dir, name))); err != nil {
 			return // it looks like a mistyped address
 		}
-		s, err := Open("file:"+url.PathEscape(filepath.Join(dir, name)), Config{TablePrefix: prefix, Synchronous: "NORMAL", GORM: &gorm.Config{Logger: logger.Discard}})
+		s, err := Open("file:"+url.PathEscape(filepath.Join(dir, name)), Config{TablePrefix: prefix, Synchronous: "NORMAL", AllowLoss: true, GORM: &gorm.Config{Logger: logger.Discard}})
 		if err != nil {
 			if (Config{TablePrefix: prefix}).Validate() == nil {
 				t.Fatal(err)

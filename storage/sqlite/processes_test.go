@@ -72,7 +72,7 @@ func publishingChild(path string) {
 func publishAndRelay(path string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	s, err := sqlite.Open(path, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: time.Minute, GORM: &gorm.Config{Logger: logger.Discard}})
+	s, err := sqlite.Open(path, sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: time.Minute, GORM: &gorm.Config{Logger: logger.Discard}})
 	if err != nil {
 		return err
 	}

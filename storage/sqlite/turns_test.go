@@ -43,7 +43,7 @@ func check(tb testing.TB, err error) {
 func TestHeartbeatsGoBeforeOtherWriters(t *testing.T) {
 	t.Parallel()
 	const writers = 200
-	s, err := Open(filepath.Join(t.TempDir(), "cap.db"), Config{Synchronous: "NORMAL", BusyTimeout: time.Minute})
+	s, err := Open(filepath.Join(t.TempDir(), "cap.db"), Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: time.Minute})
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Close()) })
 	check(t, s.Migrate(t.Context()))
@@ -94,7 +94,7 @@ func TestHeartbeatsGoBeforeOtherWriters(t *testing.T) {
 // those that ask again at once.
 func TestWritersTakeTurns(t *testing.T) {
 	t.Parallel()
-	s, err := Open(filepath.Join(t.TempDir(), "turns.db"), Config{Synchronous: "NORMAL", BusyTimeout: time.Minute})
+	s, err := Open(filepath.Join(t.TempDir(), "turns.db"), Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: time.Minute})
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Close()) })
 	const writers = 20

@@ -40,6 +40,11 @@ type Config struct {
 	// SkipSetup disables creating the tables on first use; see SetupSQL.
 	SkipSetup bool
 
+	// AllowLoss accepts that a crash of the database can lose confirmed messages. Without it, a send commits
+	// synchronously on PostgreSQL whatever synchronous_commit says, and a MySQL or MariaDB server is refused if
+	// it confirms commits before they are on its disk. Defaults to false.
+	AllowLoss bool
+
 	// Destination identifies the queue to other instances: Start fails while a live instance
 	// has a different one. To change the address in a rolling deployment, set it to the
 	// previous value, which the error shows. Defaults to address, tables and version.

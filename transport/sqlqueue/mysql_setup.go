@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/sqltx/database/distsql"
+	"github.com/capbus/gocap/internal/sqltx/database/durable"
 )
 
 const (
@@ -166,7 +167,7 @@ func (m *mysql) lockName() string {
 // checkServer also reads max_allowed_packet.
 func (m *mysql) checkServer(ctx context.Context) error {
 	rows, err := m.db.QueryContext(ctx, "SHOW VARIABLES WHERE Variable_name IN ('version', 'in_transaction', 'max_allowed_packet',"+
-		" 'autocommit', 'log_bin', 'binlog_format', 'tx_isolation', 'transaction_isolation')")
+		" 'autocommit', 'log_bin', 'binlog_format', 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog')")
 	if err != nil {
 		return err
 	}
@@ -184,6 +185,9 @@ func (m *mysql) checkServer(ctx context.Context) error {
 	}
 	packet, _ := strconv.Atoi(is["max_allowed_packet"])
 	if err := checkVariables(is, packet); err != nil {
+		return &serverError{err.Error()}
+	}
+	if err := durable.CheckInnoDB(is); err != nil && !m.cfg.AllowLoss {
 		return &serverError{err.Error()}
 	}
 	m.packet.Store(int64(packet))

@@ -163,7 +163,7 @@ func sqliteEngine(synchronous string) engine {
 		if err != nil {
 			return nil, err
 		}
-		store, err := sqlite.Open(filepath.Join(dir, "db"), sqlite.Config{Synchronous: synchronous, GORM: gormConfig()})
+		store, err := sqlite.Open(filepath.Join(dir, "db"), sqlite.Config{Synchronous: synchronous, AllowLoss: synchronous != "FULL", GORM: gormConfig()})
 		if err != nil {
 			return nil, err
 		}

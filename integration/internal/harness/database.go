@@ -84,7 +84,7 @@ func Open(kind, dsn string, conns int) (*gormstore.Store, error) {
 	case "mariadb":
 		return mysql.Open(dsn, mysql.Config{MaxConns: conns, GORM: cfg})
 	}
-	return sqlite.Open(dsn, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: BusyTimeout, GORM: cfg})
+	return sqlite.Open(dsn, sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: BusyTimeout, GORM: cfg})
 }
 
 // QuietGORM returns a gorm configuration that logs nothing.
@@ -103,7 +103,7 @@ func SQLitePath(tb testing.TB) string {
 // OpenSQLite opens a store that is closed when the test ends.
 func OpenSQLite(tb testing.TB, path string, change ...func(*sqlite.Config)) *gormstore.Store {
 	tb.Helper()
-	cfg := sqlite.Config{Synchronous: "NORMAL", BusyTimeout: BusyTimeout, GORM: QuietGORM()}
+	cfg := sqlite.Config{Synchronous: "NORMAL", AllowLoss: true, BusyTimeout: BusyTimeout, GORM: QuietGORM()}
 	for _, f := range change {
 		f(&cfg)
 	}

@@ -31,7 +31,7 @@ func (c Config) OpenStore() (*gormstore.Store, error) {
 	quiet := &gorm.Config{Logger: logger.Discard}
 	switch c.Database {
 	case "sqlite":
-		return sqlite.Open(c.DSN, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: 30 * time.Second, GORM: quiet})
+		return sqlite.Open(c.DSN, sqlite.Config{BusyTimeout: 30 * time.Second, GORM: quiet})
 	case "postgres":
 		return postgres.Open(c.DSN, postgres.Config{MaxConns: 10, GORM: quiet})
 	default:

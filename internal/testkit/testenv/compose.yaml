@@ -21,7 +21,7 @@ services:
 
   mariadb:
     image: mariadb:11.4
-    command: mariadbd --max-connections=300 --skip-name-resolve ${GOCAP_SETTINGS:-}
+    command: mariadbd --max-connections=300 --skip-name-resolve --skip-ssl ${GOCAP_SETTINGS:-}
     environment:
       MARIADB_ALLOW_EMPTY_ROOT_PASSWORD: "1"
     ports: ["127.0.0.1:${GOCAP_PORT:-0}:3306"]

@@ -28,7 +28,7 @@ func mariaDB() Kind {
 		dsn:       mysqlDSN,
 		process:   mariaDBProcess,
 		durable:   []string{"innodb-flush-log-at-trx-commit=1"},
-		fast:      []string{"innodb-flush-log-at-trx-commit=0", "innodb-doublewrite=0", "innodb-flush-method=nosync"},
+		fast:      []string{"debug-no-sync", "innodb-doublewrite=0", "innodb-flush-method=nosync"}, // a bus refuses a lazy redo log
 		binlog:    []string{"log-bin=binlog", "sync-binlog=1"},
 	}
 }

@@ -30,8 +30,8 @@ func mySQL() Kind {
 	}
 }
 
-// StartMySQL runs a MySQL server for one test, and installs it first if necessary. It does not wait
-// for the disk. Settings are as for StartMariaDB.
+// StartMySQL runs a MySQL server for one test, and installs it first if necessary. It waits for the
+// disk only in its binary log. Settings are as for StartMariaDB.
 func StartMySQL(tb testing.TB, settings ...string) *Server {
 	tb.Helper()
 	Slow(tb)
@@ -75,7 +75,7 @@ func mySQLProcess(o own) (node, error) {
 	}
 	common := []string{
 		server, "--no-defaults", "--datadir=" + filepath.Join(o.dir, "data"), "--tmpdir=" + o.dir,
-		"--innodb-flush-method=nosync", "--innodb-flush-log-at-trx-commit=0", "--innodb-doublewrite=0", "--sync-binlog=0",
+		"--innodb-flush-method=nosync", "--innodb-doublewrite=0",
 	}
 	if os.Geteuid() == 0 {
 		common = append(common, "--user=root") // no other user can read root's cache folder
@@ -85,7 +85,8 @@ func mySQLProcess(o own) (node, error) {
 	}
 	args := append(common,
 		"--bind-address=127.0.0.1", "--port="+strconv.Itoa(o.port), "--socket=s", "--pid-file=pid", "--max-connections=300",
-		"--mysqlx=OFF", // it would listen on every address
+		"--mysqlx=OFF",   // it would listen on every address
+		"--tls-version=", // tests read statements on the wire
 		"--sql-require-primary-key=ON", "--gtid-mode=ON", "--enforce-gtid-consistency=ON",
 	)
 	for _, setting := range o.settings {

@@ -15,7 +15,7 @@ func RunMySQL(ctx context.Context, dir string) (*Server, error) {
 			return nil, err
 		}
 	}
-	durable := []string{"innodb-flush-method=fsync", "innodb-flush-log-at-trx-commit=1", "innodb-doublewrite=ON", "sync-binlog=1"}
+	durable := []string{"innodb-flush-method=fsync", "innodb-doublewrite=ON"}
 	s, err := k.server(own{dir: dir, watch: true, settings: durable}, k.process)
 	if err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ func (mysqlDriver) Connector(dsn string) (driver.Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mysqlpool.Connector(dsn, c)
+	return mysqlpool.Connector(dsn, c, nil)
 }
 
 func (mysqlDriver) Address(dsn string) string {

@@ -23,7 +23,7 @@ type SagaSyntax struct {
 
 	// The functions may be nil.
 	IsDuplicate func(error) bool            // where there is no OnConflict
-	InTx        func(value string) string   // makes a statement fail outside a transaction
+	Guard       func(value string) string   // wraps a value of each write
 	ByKey       func(Builder, string) Query // Builder.Query for a plan that may be cached
 }
 
@@ -86,11 +86,11 @@ func (s SagaSQL) byKey(text string) Query {
 	return s.Query(text)
 }
 
-// guardedDue keeps a write from committing by itself after the server has ended the
-// transaction.
+// guardedDue keeps a write from committing by itself after MariaDB has ended the transaction, and
+// from committing asynchronously on PostgreSQL.
 func (s SagaSQL) guardedDue(r storage.SagaRecord) string {
-	if s.Syntax.InTx != nil {
-		return s.Syntax.InTx(s.due(r))
+	if s.Syntax.Guard != nil {
+		return s.Syntax.Guard(s.due(r))
 	}
 	return s.due(r)
 }

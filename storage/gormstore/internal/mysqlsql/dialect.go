@@ -27,6 +27,7 @@ const mysqlNow = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 // which reads the body's pages.
 type mysql struct {
 	schema, prefix string // as configured
+	allowLoss      bool
 
 	unwrap func(storage.Execer) *sql.Tx // see UnwrapWith
 
@@ -38,7 +39,7 @@ type mysql struct {
 
 // New returns the dialect for the given tables.
 func New(cfg dialect.Settings) dialect.Dialect {
-	d := &mysql{schema: cfg.Schema, prefix: cfg.Prefix}
+	d := &mysql{schema: cfg.Schema, prefix: cfg.Prefix, allowLoss: cfg.AllowLoss}
 	d.useDatabase(cmp.Or(cfg.Schema, cfg.Database), cfg.Schema != "")
 	return d
 }

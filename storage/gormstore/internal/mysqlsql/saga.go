@@ -28,7 +28,7 @@ func (d *mysql) Sagas() dialect.SagaSyntax {
 	table := d.Tables().Sagas
 	return dialect.SagaSyntax{
 		Table: table, ForUpdate: " FOR UPDATE", NoWait: " NOWAIT", ForShare: " LOCK IN SHARE MODE",
-		DeleteLimit: true, StatusRange: true, InTx: d.inTransaction,
+		DeleteLimit: true, StatusRange: true, Guard: d.inTransaction,
 		Create: func() string { return "CREATE TABLE IF NOT EXISTS " + table + sagaColumns },
 		IsDuplicate: func(err error) bool {
 			number, _, _ := dberror.MySQL(err)

@@ -13,7 +13,7 @@ func (d *postgres) Sagas() dialect.SagaSyntax {
 	return dialect.SagaSyntax{
 		Table: d.Tables().Sagas, PreferIndex: preferIndex(`length(name)`),
 		Create:     func() string { return d.Expand(dialect.SagaSchema(`{schema}"{prefix}sagas"`, "bytea", "timestamptz")) },
-		OnConflict: ` ON CONFLICT (name, id) DO NOTHING`, ForUpdate: ` FOR UPDATE`,
+		OnConflict: ` ON CONFLICT (name, id) DO NOTHING`, ForUpdate: ` FOR UPDATE`, Guard: d.durably,
 		ByKey: func(b dialect.Builder, text string) dialect.Query { return d.cached(text, b.(*builder).pgArgs) },
 	}
 }
@@ -42,7 +42,7 @@ func (d *postgres) UpdateSagas(records []storage.SagaRecord) dialect.Query {
 		`nullif(` + c.bytes("status", func(r row) []byte { return []byte(r.Status) }) + `, ''::bytea)`,
 		`nullif(` + numbers("due", func(r row) int64 { return r.Due.UnixMicro() }) + `, ` + c.add(time.Time{}.UnixMicro(), "bigint") + `)`,
 		pgClock + ` + ` + pgSpan(`nullif(`+numbers("keep", func(r row) int64 { return dialect.MicrosUp(r.Keep) })+`, 0)`),
-		c.bytes("content", func(r row) []byte { return r.Content }),
+		d.durably(c.bytes("content", func(r row) []byte { return r.Content })),
 	}
 	text := `INSERT INTO ` + d.Tables().Sagas + ` (name, id, status, due_micros, expires_at, content) SELECT ` + strings.Join(values, `, `) + c.from() +
 		` ON CONFLICT (name, id) DO UPDATE SET status = excluded.status, due_micros = excluded.due_micros, expires_at = excluded.expires_at, content = excluded.content`

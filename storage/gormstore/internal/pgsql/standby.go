@@ -20,7 +20,7 @@ func (d *postgres) FlagStandby(q dialect.Query) dialect.Query {
 // thus ends only when the standby has all that it has read, without a second round trip that could reach another
 // server. The lock does not delay heartbeats, and a statement takes it at most once.
 func (d *postgres) afterBarrier(a *pgArgs, member int64, value string) string {
-	return `CASE WHEN NOT (SELECT ` + pgstandby.Configured + `) OR (SELECT true FROM ` + d.Tables().Instances +
+	return `CASE WHEN NOT (SELECT ` + pgstandby.Configured + `) OR (SELECT ` + d.Durable() + ` FROM ` + d.Tables().Instances +
 		` WHERE number = ` + a.add(member, "bigint") + ` FOR KEY SHARE) IS NOT FALSE THEN ` + value + ` END`
 }
 

@@ -8,7 +8,7 @@ import (
 
 const lockingRisk = `the application's SQLite transactions can fail with "database is locked", because the bus writes beside them; ` +
 	`open the pool with the DSN file:app.db?_txlock=immediate&_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL) ` +
-	`(with mattn/go-sqlite3, file:app.db?_txlock=immediate&_busy_timeout=10000&_journal_mode=WAL), or use sqlite.Open`
+	`(with mattn/go-sqlite3, file:app.db?_txlock=immediate&_busy_timeout=10000&_journal_mode=WAL&_synchronous=FULL), or use sqlite.Open`
 
 // inspectLocking notes whether the transactions of a writable connection fail instead of waiting for
 // another writer. No pragma shows whether the driver begins them with the write lock, but under

@@ -1,0 +1,50 @@
+// Package durable holds what the SQL store, the SQL queue and the tracker know of commits that a crash can undo.
+package durable
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Postgres is a true SQL condition. Evaluating it makes the transaction's commit synchronous if synchronous_commit
+// is off, which some providers set by default. The change ends with the transaction, so it is safe behind a pooler.
+const Postgres = `(CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END IS DISTINCT FROM 'off')`
+
+// PostgresUnless returns Postgres, or a true condition without an effect if allowLoss is set.
+func PostgresUnless(allowLoss bool) string {
+	if allowLoss {
+		return `true`
+	}
+	return Postgres
+}
+
+// LazyInnoDB returns the variables of MySQL or MariaDB that must be 1, and are not, for a confirmed commit to
+// survive a crash. No session can change them. values holds the server's variables by name.
+func LazyInnoDB(values map[string]string) (names []string) {
+	if flush := values["innodb_flush_log_at_trx_commit"]; flush == "0" || flush == "2" { // MariaDB's 3 is durable too
+		names = append(names, "innodb_flush_log_at_trx_commit")
+	}
+	if HasBinlog(values) && values["sync_binlog"] != "1" {
+		names = append(names, "sync_binlog")
+	}
+	return names
+}
+
+// CheckInnoDB returns the Refusal for the result of LazyInnoDB, or nil.
+func CheckInnoDB(values map[string]string) error {
+	names := LazyInnoDB(values)
+	if len(names) == 0 {
+		return nil
+	}
+	return Refusal("InnoDB can lose commits in a crash; set " + strings.Join(names, " and ") + " to 1 on the server")
+}
+
+// HasBinlog reports whether the variables of MySQL or MariaDB show a binary log.
+func HasBinlog(values map[string]string) bool {
+	return values["log_bin"] == "ON" || values["log_bin"] == "1"
+}
+
+// Refusal returns the error for a database that can lose commits. risk gives the setting and the remedy.
+func Refusal(risk string) error {
+	return fmt.Errorf("%s, or accept that risk with Config.AllowLoss", risk)
+}
