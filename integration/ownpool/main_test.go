@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { harness.Main(m, nil) }
 func TestOnMySQL(t *testing.T) {
 	t.Parallel()
 	testenv.RerunOnMySQL(t, "TestHandlerToleratesADuplicateBehindProxySQL", "TestIgnoredDeadlockSendsNoPhantomBehindProxySQL", "TestRoundTripsOfARequest",
-		"TestColumnsThatMustAllowNull/mariadb", "TestWhatADBAMayChange", "TestSplitReadsAreNoted/mysql", "TestKeptLocksAreARiskyDefaultOnMySQL")
+		"TestColumnsThatMustAllowNull/mariadb", "TestWhatADBAMayChange", "TestSplitReadsAreRefused/mysql", "TestKeptLocksAreARiskyDefaultOnMySQL")
 }
 
 type invoice struct{ ID, Cents int64 }

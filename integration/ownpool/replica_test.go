@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -104,7 +105,7 @@ func wantNoSplitNote(t *testing.T, store *gormstore.Store, situation string) {
 	}
 }
 
-func TestSplitReadsAreNoted(t *testing.T) {
+func TestSplitReadsAreRefused(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, kind := range []string{"postgres", "mysql"} {
@@ -125,10 +126,30 @@ func TestSplitReadsAreNoted(t *testing.T) {
 				wantNoSplitNote(t, storeOn(t, openGORM(t, dialector(kind, proxy.replica+"shop", nil))), "a read-only server on which the user may write")
 			}
 
-			bus := harness.StartBus(t, store, newQueue())
+			var handled harness.Journal
+			bus := harness.StartBus(t, store, newQueue(), harness.WithSubscriptions(harness.Subscribe("t", handled.Handle)))
+			member, err := store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "other", Lease: harness.Never})
+			harness.Must(t, err)
+			poll := func() error {
+				_, _, err := member.Due(t.Context(), storage.Query{Lanes: []storage.Lane{{Limit: 1}}})
+				return err
+			}
 			proxy.reads.Store(1 << 40)
 			harness.WantNote(t, bus, splitNote)
+			for what, err := range map[string]error{
+				"a poll": poll(),
+				"Start":  harness.NewBus(t, gormstore.New(db, gormstore.Config{}), newQueue()).Start(t.Context()),
+			} {
+				if err == nil || !strings.Contains(err.Error(), splitNote) {
+					t.Errorf("%s: %v, want a refusal", what, err)
+				}
+			}
+			allowing := harness.StartBus(t, gormstore.New(db, gormstore.Config{AllowLoss: true, TablePrefix: "allowing_"}), newQueue())
+			harness.WantNote(t, allowing, splitNote)
+
 			proxy.reads.Store(0)
+			testwait.Eventually(t, "polls resume without a check", func() bool { return poll() == nil })
+			handled.WaitFor(t, harness.PublishRange(t, bus, "t", 0, 1))
 			testwait.Eventually(t, "the note has gone", func() bool { return !harness.Mentions(bus.Health(t.Context()).Notes, splitNote) })
 		})
 	}

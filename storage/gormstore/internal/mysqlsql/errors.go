@@ -34,11 +34,12 @@ const (
 	mysqlOutOfRange        = 1690
 	mysqlReadOnlyTx        = 1792
 	mysqlRolledBackInGroup = 3101 // by another member of a replication group
+	mysqlRollbackOnly      = 4060 // MariaDB has hidden a deadlock earlier in the statement
 )
 
 func (d *mysql) IsTransient(err error) bool {
 	switch number, _, _ := dberror.MySQL(err); number {
-	case mysqlChangedSince, mysqlLockWait, mysqlLocksFull, mysqlDeadlock, mysqlXATimeout, mysqlXADeadlock, mysqlRolledBackInGroup:
+	case mysqlChangedSince, mysqlLockWait, mysqlLocksFull, mysqlDeadlock, mysqlXATimeout, mysqlXADeadlock, mysqlRolledBackInGroup, mysqlRollbackOnly:
 		return true
 	}
 	return false
@@ -46,7 +47,7 @@ func (d *mysql) IsTransient(err error) bool {
 
 func (d *mysql) IsConflict(err error) bool {
 	number, _, _ := dberror.MySQL(err)
-	return number == mysqlChangedSince || number == mysqlDeadlock || number == mysqlRolledBackInGroup
+	return number == mysqlChangedSince || number == mysqlDeadlock || number == mysqlRolledBackInGroup || number == mysqlRollbackOnly
 }
 
 // lengthError reports a value that is too long. A lax sql_mode would truncate it,

@@ -1,0 +1,187 @@
+package repositories
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/mysql"
+)
+
+// opaqueConnector stands for a wrapper in which the driver's connection cannot be found.
+type opaqueConnector struct{ driver.Connector }
+
+type opaqueConn struct {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ExecerContext
+
+	decoy driver.Conn //nolint:unused // a second connection makes the first ambiguous
+}
+
+func (c opaqueConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return opaqueConn{Conn: conn, ConnBeginTx: conn.(driver.ConnBeginTx), ExecerContext: conn.(driver.ExecerContext)}, nil
+}
+
+func newOpaqueSite(t *testing.T) *site {
+	t.Helper()
+	connector, err := mysqldriver.NewConnector(harness.NewMariaDB(t))
+	harness.Must(t, err)
+	pool := sql.OpenDB(opaqueConnector{connector})
+	t.Cleanup(func() { harness.Must(t, pool.Close()) })
+	s := &site{T: t, kind: "own opaque mariadb"}
+	s.store, err = mysql.OpenDB(pool, gormstore.Config{})
+	harness.Must(t, err)
+	s.prepare()
+	return s
+}
+
+// eachHidingSite runs a test on started sites where the insert of item 2 or 4 locks a row within DO.
+func eachHidingSite(t *testing.T, test func(s *site)) {
+	t.Helper()
+	prepared := func(s *site) {
+		if !harness.Mentions(harness.Strings(s.T, s.gorm, "SELECT version()"), "MariaDB") {
+			s.Skip("only MariaDB hides a deadlock")
+		}
+		for _, statement := range []string{
+			"CREATE TABLE stock (id int PRIMARY KEY, n int) SELECT seq AS id, 0 AS n FROM seq_1_to_200",
+			"CREATE FUNCTION reserve() RETURNS INT DETERMINISTIC BEGIN UPDATE stock SET n = n + 1 WHERE id = 2; RETURN 1; END",
+			"CREATE TRIGGER reserves AFTER INSERT ON items FOR EACH ROW IF NEW.n = 2 THEN DO reserve(); END IF",
+			"CREATE TRIGGER reserves_first BEFORE INSERT ON items FOR EACH ROW IF NEW.n = 4 THEN DO reserve(); END IF",
+		} {
+			harness.Must(s.T, s.gorm.Exec(statement).Error)
+		}
+		s.start()
+		test(s)
+	}
+	eachSite(t, prepared, "mariadb", "own mariadb")
+	t.Run("own opaque mariadb", func(t *testing.T) {
+		t.Parallel()
+		prepared(newOpaqueSite(t))
+	})
+}
+
+// losingDeadlock runs a statement that needs row 2 of stock, and makes its transaction the victim of a deadlock.
+func (s *site) losingDeadlock(ctx context.Context, on execer, statement func() error) error {
+	if _, err := on.ExecContext(ctx, "UPDATE stock SET n = n + 1 WHERE id = 1"); err != nil {
+		return err
+	}
+	winner := s.store.DB().Begin(&sql.TxOptions{Isolation: sql.LevelReadCommitted}) // it changes more rows
+	defer winner.Rollback()
+	if err := winner.Exec("UPDATE stock SET n = n + 1 WHERE id > 1").Error; err != nil {
+		return err
+	}
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	waiting.Go(func() {
+		if err := winner.Exec("UPDATE stock SET n = n + 1 WHERE id = 1").Error; err != nil {
+			s.Errorf("the other transaction has lost: %v", err)
+		}
+	})
+	return statement()
+}
+
+func (s *site) insertLosingDeadlock(ctx context.Context, on execer) error {
+	return s.losingDeadlock(ctx, on, func() error { return insert(ctx, on, 2) })
+}
+
+func TestHiddenDeadlockIsAConflictOfJoinTx(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		for name, last := range map[string]work{
+			"a write": func(ctx context.Context) error { return s.insertLosingDeadlock(ctx, s.sql) },
+			"a write after its trigger": func(ctx context.Context) error {
+				return s.losingDeadlock(ctx, s.sql, func() error { return insert(ctx, s.sql, 4) })
+			},
+			"a write that returns rows": func(ctx context.Context) error {
+				return s.losingDeadlock(ctx, s.sql, func() error {
+					return s.sql.QueryRowContext(ctx, "INSERT INTO items VALUES (?) RETURNING n", 2).Scan(new(int))
+				})
+			},
+		} {
+			err := s.bus.JoinTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
+				if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
+					return err
+				}
+				return last(ctx)
+			})
+			if !errors.Is(err, storage.ErrConflict) && !s.store.IsConflict(err) {
+				s.Errorf("%s: %v, want a conflict", name, err)
+			}
+			s.expect(name, "")
+		}
+	})
+}
+
+func TestHandlerIsRepeatedWholeAfterAHiddenDeadlock(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		var calls atomic.Int32
+		s.handle("run", func(ctx context.Context) error {
+			if info, _ := cap.InfoFromContext(ctx); info.Attempt > 1 {
+				return errors.New("the conflict has counted as an attempt")
+			}
+			err := insert(ctx, s.sql, 1)
+			if err == nil && calls.Add(1) == 1 {
+				err = s.insertLosingDeadlock(ctx, s.sql)
+			}
+			if err != nil {
+				return err
+			}
+			return insert(ctx, s.sql, 3) // it is a duplicate if the first call has committed it
+		})
+		s.expect("the handler", "", 1, 3)
+		if calls.Load() != 2 {
+			s.Errorf("%d calls, want 2", calls.Load())
+		}
+	})
+}
+
+// Only the pool of mysql.Open sees the statements that bypass the context's transaction.
+func TestHiddenDeadlockOnThePlainTransactionFailsItsCommit(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		want := storage.ErrTxDone
+		if s.kind == "mariadb" {
+			want = storage.ErrConflict
+		}
+		err := s.bus.InTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
+			if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
+				return err
+			}
+			return s.insertLosingDeadlock(ctx, tx.(*gorm.DB).Statement.ConnPool)
+		})
+		if !errors.Is(err, want) {
+			s.Errorf("got %v, want %v", err, want)
+		}
+		s.expect("InTx", "")
+		if s.kind != "mariadb" {
+			return
+		}
+		err = s.store.DB().Transaction(func(tx *gorm.DB) error {
+			if err := s.insertLosingDeadlock(s.Context(), tx.Statement.ConnPool); err != nil {
+				return err
+			}
+			return insert(s.Context(), tx.Statement.ConnPool, 3)
+		})
+		if !s.store.IsConflict(err) {
+			s.Errorf("the application's transaction: %v, want a conflict", err)
+		}
+		s.expect("the application's transaction", "")
+	})
+}
