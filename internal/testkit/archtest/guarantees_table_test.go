@@ -29,8 +29,8 @@ func guarantees() []guarantee {
 		bus:   []string{"cap.TestOnlyCommittedMessagesLeave", "cap.TestConcurrentTransactionsDoNotMix", "integration/tx.TestTransactions"},
 		storage: stored("tx/invisible", "tx/rollback").and(proofs{
 			"sqlite":   shown("integration/tx.TestTransactions/sqlite", "storage/sqlite.TestNoRowInATransactionThatSQLiteHasRolledBack"),
-			"postgres": shown("integration/tx.TestTransactions/postgres"),
-			"mysql":    shown("integration/tx.TestTransactions/mariadb", "storage/mysql.TestPublishAfterADeadlock"),
+			"postgres": shown("integration/tx.TestTransactions/postgres", "integration/recovery.TestPostgresWithoutSynchronousCommitKeepsWhatItConfirmed"),
+			"mysql":    shown("integration/tx.TestTransactions/mariadb", "storage/mysql.TestPublishAfterADeadlock", "integration/recovery.TestMariaDBHasOnItsDiskWhatAMemberActsOn"),
 			"pgxstore": shown("storage/pgxstore.TestPublishInTheApplicationsTransaction"),
 			"mongodb":  shown("integration/mongodb.TestMessagesLeaveAfterTheCommit", "storage/mongodb.TestNoWriteEscapesAnEndedTransaction"),
 		}),
