@@ -79,7 +79,7 @@ func TestSchemaDifferencesAreNamed(t *testing.T) {
 		}
 
 		exec(t, s.db, "CREATE TABLE other_published (id int, content text)")
-		other := gormstore.New(s.DB(), gormstore.Config{TablePrefix: "other_"})
+		other := gormstore.New(s.DB(), gormstore.Config{TablePrefix: "other_", AllowLoss: d == mattn})
 		wantSchemaError(t, other.Migrate(t.Context()), "other_published has no column added_at")
 		wantSchemaError(t, other.Check(t.Context()), "other_published has no column added_at")
 	}, pgxDriver, goMySQL, mattn)

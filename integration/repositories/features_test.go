@@ -108,7 +108,7 @@ func (s *site) boundaries() {
 	other := newSite(s.T, s.kind)
 	s.fails("another database", "NoTx", func(ctx context.Context) error { return insert(ctx, other.sql, 1) })
 
-	sibling := gormstore.New(s.store.DB(), gormstore.Config{TablePrefix: "sibling_"})
+	sibling := gormstore.New(s.store.DB(), gormstore.Config{TablePrefix: "sibling_", AllowLoss: s.is("sqlite")})
 	defer func() { harness.Must(s.T, sibling.Close()) }()
 	siblingBus := harness.NewBus(s.T, sibling, memqueue.New(memqueue.Config{}))
 	s.commits("another store on the pool", func(ctx context.Context) error {

@@ -41,10 +41,6 @@ func TestARollbackThatATriggerHidesIsNoSuccess(t *testing.T) {
 			return err
 		})
 		harness.Must(s.T, <-ended)
-		if s.kind == "mariadb" { // as after any statement that has ended the transaction, whose later writes a retry would repeat
-			s.expect("a hidden deadlock", "transaction")
-			return
-		}
 		s.expect("a hidden deadlock", "", 1)
 		if attempts.Load() != 2 {
 			s.Errorf("the handler has run %d times, want 2", attempts.Load())

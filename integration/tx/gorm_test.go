@@ -126,7 +126,7 @@ func TestReplicaIsNeverUsed(t *testing.T) {
 	eachSite(t, databases(), func(t *testing.T, s *site) {
 		t.Helper()
 		resolved := s.withReplica(t, s.openGORM(t, gorm.Config{}))
-		store := gormstore.New(resolved, gormstore.Config{TablePrefix: "resolved_"})
+		store := gormstore.New(resolved, gormstore.Config{TablePrefix: "resolved_", AllowLoss: resolved.Name() == "sqlite"})
 		t.Cleanup(func() { harness.Must(t, store.Close()) })
 		s.store = store
 		var handled harness.Journal

@@ -71,7 +71,7 @@ func storesOnOnePool(t *testing.T, kind string, conns int32) (stores [2]*gormsto
 		}
 	default:
 		stores[0] = harness.OpenStore(t, kind, harness.NewDSN(t, kind), int(conns))
-		stores[1] = gormstore.New(stores[0].DB(), gormstore.Config{})
+		stores[1] = gormstore.New(stores[0].DB(), gormstore.Config{AllowLoss: kind == "sqlite"})
 		t.Cleanup(func() { harness.Must(t, stores[1].Close()) })
 	}
 	return stores
