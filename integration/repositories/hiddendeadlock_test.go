@@ -105,6 +105,13 @@ func TestHiddenDeadlockIsAConflictOfJoinTx(t *testing.T) {
 	eachHidingSite(t, func(s *site) {
 		for name, last := range map[string]work{
 			"a write": func(ctx context.Context) error { return s.insertLosingDeadlock(ctx, s.sql) },
+			"a write after a tolerated error": func(ctx context.Context) error {
+				return s.losingDeadlock(ctx, s.sql, func() error {
+					_, err := s.sql.ExecContext(ctx, "INSERT INTO stock VALUES (1, 0)")
+					s.refused("a duplicate", err, "1062")
+					return insert(ctx, s.sql, 2)
+				})
+			},
 			"a write after its trigger": func(ctx context.Context) error {
 				return s.losingDeadlock(ctx, s.sql, func() error { return insert(ctx, s.sql, 4) })
 			},

@@ -36,6 +36,12 @@ func whole(o options) []scenario {
 	}}}
 }
 
+func wholeMariaDB(options) []scenario {
+	return []scenario{{stage: "whole way", storage: "mariadb", transport: "memqueue", workers: publishers, variants: []variant{
+		{"gocap", 3000, wholeOurs(mariadbEngine(), func(*site) (transport.Transport, error) { return memqueue.New(memqueue.Config{}), nil })},
+	}}}
+}
+
 func wholeSQLite(options) (list []scenario) {
 	for _, synchronous := range []string{"NORMAL", "FULL"} {
 		list = append(list, scenario{stage: "whole way", storage: "sqlite " + synchronous, transport: "memqueue", workers: publishers, variants: []variant{
