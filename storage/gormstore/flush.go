@@ -1,6 +1,7 @@
 package gormstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -31,11 +32,7 @@ func (m *member) readDurable(ctx context.Context, r *dialect.Reader, q dialect.Q
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if released := release(); err == nil {
-			err = released
-		}
-	}()
+	defer func() { err = cmp.Or(err, release()) }()
 	before := len(r.Records)
 	if err := q.Into(ctx, conn, r); err != nil || len(r.Records) == before {
 		return err
