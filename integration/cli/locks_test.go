@@ -274,7 +274,7 @@ func (a accounts) stall() int {
 		tx := a.db.Begin()
 		a.t.Cleanup(func() { tx.Rollback() })
 		session := harness.Int(a.t, tx, "SELECT CONNECTION_ID() FROM accounts WHERE id = 1 FOR UPDATE")
-		rows, err := tx.Raw("SELECT REPEAT('x', 100000) FROM seq_1_to_100000").Rows() //nolint:rowserrcheck,sqlclosecheck // they stay unread
+		rows, err := tx.Raw("SELECT REPEAT('x', 100000) FROM seq_1_to_100000").Rows() //nolint:rowserrcheck // they stay unread
 		harness.Must(a.t, err)
 		a.t.Cleanup(func() { _ = rows.Close() })
 		return session

@@ -61,11 +61,10 @@ func received(id string) *storage.Record {
 func TestPostgresWithoutSynchronousCommitKeepsWhatItConfirmed(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	ctx := t.Context()
 	server := testenv.StartPostgres(t, "synchronous_commit=off", "wal_writer_delay=10s", "autovacuum=off")
 	store := harness.OpenStore(t, "postgres", server.DSN, 2)
 	db := store.DB()
-	harness.Must(t, store.Migrate(ctx))
+	harness.Must(t, store.Migrate(t.Context()))
 	survives := func(name, table string, prepare func() (write func() error)) {
 		write := prepare()
 		harness.Must(t, db.Exec("CHECKPOINT").Error)
@@ -79,12 +78,12 @@ func TestPostgresWithoutSynchronousCommitKeepsWhatItConfirmed(t *testing.T) {
 	publishOn := func(open func() *gormstore.Store) func() func() error {
 		return func() func() error {
 			bus := harness.NewBus(t, open(), memqueue.New(memqueue.Config{}))
-			return func() error { return bus.Publish(ctx, cap.NoTx, "t", "paid") }
+			return func() error { return bus.Publish(t.Context(), cap.NoTx, "t", "paid") }
 		}
 	}
 	survives("a publish on postgres.Open", "cap_published", publishOn(func() *gormstore.Store { return harness.OpenStore(t, "postgres", server.DSN, 2) }))
 	survives("a publish on a pgx pool", "cap_published", publishOn(func() *gormstore.Store {
-		pool, err := pgxpool.New(ctx, server.DSN)
+		pool, err := pgxpool.New(t.Context(), server.DSN)
 		harness.Must(t, err)
 		t.Cleanup(pool.Close)
 		own := pgxstore.New(pool, pgxstore.Config{})
@@ -102,20 +101,22 @@ func TestPostgresWithoutSynchronousCommitKeepsWhatItConfirmed(t *testing.T) {
 	survives("a received message", "cap_received", func() func() error {
 		inbox := joinAs(t, harness.OpenStore(t, "postgres", server.DSN, 2), storage.Inbox)
 		return func() error {
-			_, err := inbox.Accept(ctx, received("1"))
+			_, err := inbox.Accept(t.Context(), received("1"))
 			return err
 		}
 	})
 	survives("a tracker's key", "cap_processed", func() func() error {
 		tracker := gormtracker.New(harness.OpenStore(t, "postgres", server.DSN, 2).DB(), gormtracker.Config{})
-		harness.Must(t, tracker.Migrate(ctx))
-		return func() error { return tracker.MarkAsProcessed(ctx, "1") }
+		harness.Must(t, tracker.Migrate(t.Context()))
+		return func() error { return tracker.MarkAsProcessed(t.Context(), "1") }
 	})
 	survives("a send to the SQL queue", "cap_queue_deliveries", func() func() error {
 		queue := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: server.DSN})
 		t.Cleanup(func() { harness.Must(t, queue.Close()) })
-		harness.Must(t, queue.Declare(ctx, transport.Source{Group: "g", Topics: []string{"t"}}))
-		return func() error { return errors.Join(queue.Send(ctx, []*transport.Message{{ID: "1", Topic: "t"}})...) }
+		harness.Must(t, queue.Declare(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}}))
+		return func() error {
+			return errors.Join(queue.Send(t.Context(), []*transport.Message{{ID: "1", Topic: "t"}})...)
+		}
 	})
 }
 
@@ -130,11 +131,10 @@ func stockMariaDB(t *testing.T, settings ...string) (server *testenv.Server, dsn
 func TestMariaDBHasOnItsDiskWhatAMemberActsOn(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	ctx := t.Context()
 	server, dsn := stockMariaDB(t, "innodb-flush-log-at-timeout=2700", "innodb-stats-persistent=OFF")
 	store := harness.OpenStore(t, "mariadb", dsn, 4)
 	db := store.DB()
-	harness.Must(t, store.Migrate(ctx))
+	harness.Must(t, store.Migrate(t.Context()))
 	unflushed := func(write func() error) {
 		harness.Must(t, db.Exec("SET GLOBAL innodb_flush_log_at_trx_commit = 0").Error)
 		harness.Must(t, write())
@@ -146,10 +146,10 @@ func TestMariaDBHasOnItsDiskWhatAMemberActsOn(t *testing.T) {
 		return db.Transaction(func(tx *gorm.DB) error {
 			w, err := store.Bind(tx)
 			harness.Must(t, err)
-			return w.Append(ctx, &storage.Record{ID: ids.New(), Version: "v1", Topic: "t", Owner: outbox.Number()})
+			return w.Append(t.Context(), &storage.Record{ID: ids.New(), Version: "v1", Topic: "t", Owner: outbox.Number()})
 		})
 	})
-	due, _, err := outbox.Due(ctx, storage.Query{Lanes: []storage.Lane{{Limit: 1}}})
+	due, _, err := outbox.Due(t.Context(), storage.Query{Lanes: []storage.Lane{{Limit: 1}}})
 	harness.Must(t, err)
 	crash(t, server, db)
 	if n := harness.Int(t, db, "SELECT count(*) FROM cap_published"); n != 1 || len(due) != 1 {
@@ -158,7 +158,7 @@ func TestMariaDBHasOnItsDiskWhatAMemberActsOn(t *testing.T) {
 
 	inbox := joinAs(t, store, storage.Inbox)
 	accept := func() error {
-		_, err := inbox.Accept(ctx, received("1"))
+		_, err := inbox.Accept(t.Context(), received("1"))
 		return err
 	}
 	unflushed(accept)
@@ -202,7 +202,7 @@ func crashUnderLoad(t *testing.T, server *testenv.Server, store *gormstore.Store
 		writers.Go(func() {
 			for placing.Err() == nil {
 				id := fmt.Sprint(orders.Add(1))
-				if harness.PlaceOrder(t.Context(), bus, store, id) == nil {
+				if harness.PlaceOrder(placing, bus, store, id) == nil {
 					confirmed.Add(id)
 				} else {
 					backoff.Sleep(placing, 50*time.Millisecond)
