@@ -18,7 +18,7 @@ var (
 //
 // The trackers of this module keep the keys of each tenant apart, by the tenant of the context. A key that was
 // processed without a tenant counts for all, and a context without a tenant sees the keys of all. Middleware
-// does the same with any Tracker, by nesting calls of Once for different keys.
+// does the same with any Tracker, by nesting calls of Once for different keys. A Tracker must forget its oldest keys first.
 //
 // Only Once is atomic: two callers of HasProcessed can both find a key unprocessed.
 type Tracker interface {

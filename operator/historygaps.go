@@ -18,27 +18,54 @@ const defaultSucceededRetention = 24 * time.Hour
 
 // historyGaps says which succeeded rows of an orderScope may be missing.
 type historyGaps struct {
-	retention time.Duration
-	deletedAt time.Time // when an operator last deleted some with a key, by the database's clock
+	periods   []retentionPeriod
+	assumed   time.Duration // the retention at a time that no period covers
+	deletedAt time.Time     // when an operator last deleted some with a key in the group, by the database's clock
+}
+
+// retentionPeriod is a time in which succeeded rows were given a retention. A zero until means that it goes on.
+type retentionPeriod struct {
+	retention   time.Duration
+	from, until time.Time
 }
 
 // after returns a refusal if a row that has succeeded after this one was added may be missing.
 func (g historyGaps) after(row *storage.Row) error {
 	switch {
-	case row.Age >= g.retention:
-		return overtakenBecause("a later message with its key may have succeeded and expired")
+	case row.Age >= g.retentionSince(row.AddedAt):
+		return overtakenBecause("a later message with its key or id may have succeeded and expired")
 	case !g.deletedAt.Before(row.AddedAt):
 		return overtakenBecause("a later message with its key may be among those that an operator has deleted")
 	}
 	return nil
 }
 
+// retentionSince returns the shortest retention that a row can have been given since a time.
+func (g historyGaps) retentionSince(t time.Time) time.Duration {
+	var all []time.Duration
+	covered := false
+	for _, p := range g.periods {
+		if p.until.IsZero() || p.until.After(t) {
+			all = append(all, p.retention)
+			covered = covered || !p.from.After(t)
+		}
+	}
+	if !covered {
+		all = append(all, g.assumed)
+	}
+	return slices.Min(all)
+}
+
 // historyGaps takes a filter that names a scope.
 func (o *Operator) historyGaps(ctx context.Context, f Filter, instances []Instance) (g historyGaps, err error) {
-	if g.retention, err = o.succeededRetention(ctx, f, instances); err != nil {
+	if g.assumed, err = o.assumedRetention(ctx, f); err != nil {
 		return g, err
 	}
-	entries, err := o.store.FindEntries(ctx, metadata.Deletions, []string{deletionName(orderScope{f.Group, f.Subscriber})})
+	if g.periods, err = o.storedRetentions(ctx, f); err != nil {
+		return g, err
+	}
+	g.periods = append(g.periods, runningRetentions(f, instances, g.assumed)...)
+	entries, err := o.store.FindEntries(ctx, metadata.Deletions, []string{deletionName(f.Group)})
 	if errors.Is(err, ErrNoMetadata) {
 		return g, nil
 	}
@@ -51,42 +78,60 @@ func (o *Operator) historyGaps(ctx context.Context, f Filter, instances []Instan
 	return g, nil
 }
 
-// succeededRetention returns the shortest time for which the instances keep succeeded rows. If one does not
-// report it, or none runs, that is at most the default and the retention of the newest such row.
-func (o *Operator) succeededRetention(ctx context.Context, f Filter, instances []Instance) (time.Duration, error) {
-	var all []time.Duration
-	for _, in := range instances {
-		if in.SucceedMessageExpiredAfter != 0 {
-			all = append(all, in.succeededRetention(f.Box))
-		}
-	}
-	if len(all) > 0 && len(all) == len(instances) {
-		return slices.Min(all), nil
-	}
+// assumedRetention returns the default, or the retention of the scope's newest succeeded row if that is shorter.
+func (o *Operator) assumedRetention(ctx context.Context, f Filter) (time.Duration, error) {
 	f.States = []State{Succeeded}
 	l, err := o.store.List(ctx, f, storage.Page{Limit: 1})
-	for _, row := range l.Rows {
-		all = append(all, row.ExpiresAt.Sub(row.UpdatedAt))
+	if err != nil || len(l.Rows) == 0 {
+		return defaultSucceededRetention, err
 	}
-	return slices.Min(append(all, defaultSucceededRetention)), err
+	return min(l.Rows[0].ExpiresAt.Sub(l.Rows[0].UpdatedAt), defaultSucceededRetention), nil
 }
 
-func (in Instance) succeededRetention(box Box) time.Duration {
+// storedRetentions returns the periods that the scope's instances have recorded, whether or not they still run.
+func (o *Operator) storedRetentions(ctx context.Context, f Filter) (periods []retentionPeriod, _ error) {
+	stored, err := metadata.Open[metadata.Retention](o.store, metadata.Retentions).All(ctx)
+	if err != nil && !errors.Is(err, ErrNoMetadata) {
+		return nil, err
+	}
+	for _, r := range stored {
+		if f.Box == Published || slices.Contains(r.Groups, f.Group) {
+			periods = append(periods, retentionPeriod{succeededRetention(f.Box, r.SucceedMessageExpiredAfter, r.KeepOnlyIDsFor), r.From, r.Until})
+		}
+	}
+	return periods, nil
+}
+
+// runningRetentions returns a period for each running instance of the scope. One that does not report its
+// retention has the assumed one.
+func runningRetentions(f Filter, instances []Instance, assumed time.Duration) (periods []retentionPeriod) {
+	for _, in := range instances {
+		switch {
+		case f.Box == Received && !in.Unreported && !in.Serves(f.Group):
+		case in.SucceedMessageExpiredAfter == 0:
+			periods = append(periods, retentionPeriod{retention: assumed})
+		default:
+			periods = append(periods, retentionPeriod{retention: succeededRetention(f.Box, in.SucceedMessageExpiredAfter, in.KeepOnlyIDsFor), from: in.StartedAt})
+		}
+	}
+	return periods
+}
+
+// succeededRetention takes Options.SucceedMessageExpiredAfter and Options.KeepOnlyIDsFor.
+func succeededRetention(box Box, whole, onlyIDs time.Duration) time.Duration {
 	switch {
-	case box == Received && in.KeepOnlyIDsFor > 0:
-		return in.KeepOnlyIDsFor
-	case box == Received && in.SucceedMessageExpiredAfter < 0:
+	case box == Received && onlyIDs > 0:
+		return onlyIDs
+	case box == Received && whole < 0:
 		return defaultSucceededRetention
 	}
-	return in.SucceedMessageExpiredAfter
+	return whole
 }
 
-// deletionName is the name of a scope's entry in metadata.Deletions. It is a stored format.
-func deletionName(scope orderScope) string {
-	return storage.ID(ids.Derived(scope.group, scope.subscriber)).String()
-}
+// deletionName is the name of a group's entry in metadata.Deletions. The outbox has no group. It is a stored format.
+func deletionName(group string) string { return storage.ID(ids.Derived(group, "")).String() }
 
-// noteDeletion records the scopes in which deleting the rows of a filter with ids removes a possible overtaker.
+// noteDeletion records the groups in which deleting the rows of a filter with ids removes a possible overtaker.
 func (c *change) noteDeletion(ctx context.Context, f Filter) error {
 	if len(f.States) > 0 && !slices.Contains(f.States, Succeeded) {
 		return nil
@@ -96,16 +141,15 @@ func (c *change) noteDeletion(ctx context.Context, f Filter) error {
 	if err != nil {
 		return err
 	}
-	deletedAt := map[orderScope]time.Time{}
+	deletedAt := map[string]time.Time{}
 	for _, row := range l.Rows {
 		if row.Key != "" || row.Erased {
-			deletedAt[scopeOf(row)] = timeOfReading(row)
-			deletedAt[orderScope{group: row.Group}] = timeOfReading(row) // for the rows of a renamed subscription
+			deletedAt[row.Group] = timeOfReading(row)
 		}
 	}
 	deletions := metadata.Open[time.Time](c.store, metadata.Deletions)
-	for scope, at := range deletedAt {
-		if err := deletions.Put(ctx, deletionName(scope), at, defaultAuditRetention); err != nil && !errors.Is(err, ErrNoMetadata) {
+	for group, at := range deletedAt {
+		if err := deletions.Put(ctx, deletionName(group), at, defaultAuditRetention); err != nil && !errors.Is(err, ErrNoMetadata) {
 			return err
 		}
 	}

@@ -75,6 +75,7 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 		return func(h *history) { want(h.T, "delete", 1, 0)(h.Delete(h.Context(), h.box, h.add(key, o).String())) }
 	}
 	aged := func(age time.Duration, in operator.Instance) func(*history) {
+		in.Subscriptions = []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price"}}
 		return func(h *history) { h.report(in); time.Sleep(age) }
 	}
 	paused := func(in operator.Instance) func(*history) {
@@ -119,7 +120,17 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 		"handled rows stay all the same": {only: operator.Received, then: aged(time.Hour, operator.Instance{SucceedMessageExpiredAfter: -1})},
 		"a success of another subscription": {only: operator.Received, then: func(h *history) {
 			h.subscriber = "search"
+			h.report(operator.Instance{Subscriptions: []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price"}, {Group: "shop", Name: "search", Topic: "*"}}})
 			h.add("k", success())
+		}},
+		"a success in an order that the handler has joined": {only: operator.Received, overtaken: true, then: func(h *history) {
+			h.subscriber = "catalog"
+			h.report(operator.Instance{Subscriptions: []operator.Subscription{{Group: "shop", Name: "prices", Topic: "tax"}, {Group: "shop", Name: "catalog", Topic: "price"}}})
+			h.add("k", success())
+		}},
+		"a later one waits under another name": {only: operator.Received, overtaken: true, then: func(h *history) {
+			h.subscriber = "catalog"
+			h.add("k", storage.Outcome{Kind: storage.Retry, After: time.Minute})
 		}},
 		"a success under the subscription's new name": {only: operator.Received, overtaken: true, then: func(h *history) {
 			h.subscriber = "catalog"
@@ -175,13 +186,13 @@ func TestEveryKindOfRetryNeedsTheConfirmation(t *testing.T) {
 	want(t, "confirmed retry", 1, 0)(h.RetryMatching(ctx, failed, operator.Bulk{ConfirmOvertaken: true}))
 }
 
-func TestAHeldMessageIsNeverOvertaken(t *testing.T) {
+func TestAHeldMessageIsNotOvertakenByThoseBehindIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistory(t, operator.Received)
 		held := h.add("k", storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(false)})
 		h.add("k", storage.Outcome{})
-		time.Sleep(30 * 24 * time.Hour)
+		time.Sleep(29 * 24 * time.Hour)
 		want(t, "retry", 1, 0)(h.Retry(t.Context(), h.box, held.String()))
 	})
 }

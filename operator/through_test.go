@@ -3,6 +3,7 @@ package operator_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,6 +133,82 @@ func TestMessagesThatTheCountHasRefusedAreNotDeleted(t *testing.T) {
 	_, err = h.owner.Settle(t.Context(), storage.Outcome{ID: calling, Kind: storage.CallbackDone})
 	must(t, err)
 	want(t, "delete", 1, 2)(h.DeleteMatching(t.Context(), failed, operator.Bulk{Most: counted.Done, Through: counted.Through}))
+}
+
+func TestAMessageThatWasOvertakenAtTheCountIsNotRetried(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t, operator.Received)
+	uncounted := h.add("a", failure())
+	h.add("b", failure())
+	later := failure()
+	later.ID = h.add("a", storage.Outcome{})
+	failed := operator.Filter{Box: h.box}
+	counted, err := h.RetryMatching(t.Context(), failed, operator.Bulk{DryRun: true})
+	want(t, "count", 1, 1)(counted, err)
+	_, err = h.owner.Settle(t.Context(), later)
+	must(t, err)
+	r, err := h.RetryMatching(t.Context(), failed, operator.Bulk{Most: counted.Done, Through: counted.Through})
+	if err != nil || r.Done != 1 || r.Changed != 1 || r.Refusals[0].ID != uncounted.String() {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
+func TestACountMayRefuseAnyNumberOfMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		givenUp       func(held []string) []string
+		done, refused int
+	}{
+		"none changes":     {func([]string) []string { return nil }, 21, 150},
+		"the first change": {func(held []string) []string { return held[:100] }, 21, 150},
+		"the last changes": {func(held []string) []string { return held[149:] }, 1, 170},
+		"all change":       {func(held []string) []string { return held }, 1, 170},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				h := newHistory(t, operator.Received)
+				h.add("", failure())
+				var held []string
+				for i := range 150 {
+					held = append(held, h.add(strconv.Itoa(i), storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(false)}).String())
+				}
+				for range 20 {
+					h.add("", failure())
+				}
+				failed := operator.Filter{Box: h.box, States: []operator.State{operator.Failed}}
+				counted, err := h.DeleteMatching(t.Context(), failed, operator.Bulk{DryRun: true})
+				want(t, "count", 21, 150)(counted, err)
+				givenUp := c.givenUp(held)
+				want(t, "give up", len(givenUp), 0)(h.GiveUp(t.Context(), h.box, givenUp...))
+				want(t, "delete", c.done, c.refused)(h.DeleteMatching(t.Context(), failed, operator.Bulk{Most: counted.Done, Through: counted.Through}))
+				for _, id := range held {
+					_, err := h.Read(t.Context(), h.box, id)
+					must(t, err)
+				}
+			})
+		})
+	}
+}
+
+func TestAContinuedCountCoversManyOvertakenMessages(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t, operator.Received)
+	for range 350 {
+		h.add("overtaken", failure())
+		h.add("", failure())
+	}
+	h.add("overtaken", success())
+	failed := operator.Filter{Box: h.box}
+	var next string
+	progress := operator.ProgressFunc(func(soFar operator.Result) { next = soFar.Next })
+	want(t, "start", 350, 350)(h.RetryMatching(t.Context(), failed, operator.Bulk{DryRun: true, Progress: progress}))
+	rest, err := h.RetryMatching(t.Context(), failed, operator.Bulk{DryRun: true, After: next})
+	want(t, "rest", 100, 100)(rest, err)
+	r, err := h.RetryMatching(t.Context(), failed, operator.Bulk{Through: rest.Through})
+	if err != nil || r.Done != 350 || r.Overtaken != 350 {
+		t.Errorf("%d done and %d overtaken, %v", r.Done, r.Overtaken, err)
+	}
 }
 
 func TestAContinuedCountKeepsTheTimeOfItsStart(t *testing.T) {

@@ -42,7 +42,7 @@ type Config struct {
 	Tx func(ctx context.Context) (any, error)
 
 	// Retention is the age at which Purge deletes a key. Keep it above the time for which a duplicate
-	// can arrive, or a failed message may wait for an operator's retry. Defaults to 30 days.
+	// can arrive. Defaults to 30 days, up to which an operator retries a failed message without a confirmation.
 	Retention time.Duration
 }
 

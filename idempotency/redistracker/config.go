@@ -23,8 +23,8 @@ type Config struct {
 	// least 10. Defaults to 5 min.
 	Claim time.Duration
 
-	// Retention is how long a processed key is kept, in whole milliseconds. Keep it above
-	// the time for which a failed message may wait for an operator's retry. Defaults to 30 days.
+	// Retention is how long a processed key is kept, in whole milliseconds. Defaults to 30 days, up to which
+	// an operator retries a failed message without a confirmation.
 	Retention time.Duration
 }
 

@@ -132,3 +132,43 @@ func TestTenantsKeepTheirKeysAndBatchesInASharedTransaction(t *testing.T) {
 		}
 	})
 }
+
+func TestNoTenantIsSkippedWhereverAPurgeEnds(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, d database) {
+		t.Helper()
+		db := d.openNew(t).DB()
+		tr := tracker(t, db, gormtracker.Config{})
+		for purged := range 4 {
+			must(t, db.Exec("DELETE FROM cap_processed").Error)
+			for _, tenant := range []string{"a", "b", "c", "d"} {
+				ran := false
+				must(t, tr.Once(cap.ContextWithTenant(t.Context(), tenant), "order 7", func(context.Context) error {
+					ran = true
+					return nil
+				}))
+				if !ran {
+					t.Errorf("tenant %s was skipped after purges of %d keys", tenant, purged)
+				}
+				must(t, db.Exec("DELETE FROM cap_processed WHERE key_hash IN "+
+					"(SELECT key_hash FROM (SELECT key_hash FROM cap_processed ORDER BY added_at LIMIT ?) oldest)", purged).Error)
+			}
+		}
+	})
+}
+
+func TestAFunctionMayTakeItsTenantsRole(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	db, role := databases()[1].openNew(t).DB(), newName()
+	must(t, db.Exec("CREATE ROLE "+role).Error)
+	t.Cleanup(func() { must(t, db.Exec("DROP ROLE "+role).Error) })
+	tr, ctx := tracker(t, db, gormtracker.Config{}), cap.ContextWithTenant(t.Context(), "a")
+	takeRole := func(ctx context.Context) error {
+		tx, _ := gormtracker.TxFromContext(ctx)
+		return tx.Exec("SELECT set_config('role', ?, true)", role).Error
+	}
+	must(t, tr.Once(ctx, "own transaction", takeRole))
+	must(t, db.Transaction(func(tx *gorm.DB) error { return tr.In(tx).Once(ctx, "caller's transaction", takeRole) }))
+	wantKeys(t, tr, map[string]bool{"own transaction": true, "caller's transaction": true})
+}

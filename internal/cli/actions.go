@@ -6,7 +6,7 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-const overtakenUsage = "retry a message even if a later one with its key has run, whose effect it can overwrite"
+const overtakenUsage = "retry a message even if a later one with its key may have run, whose effect it can overwrite or repeat"
 
 func isErased(m *operator.Message) bool { return m.Erased }
 

@@ -40,9 +40,10 @@ type KnownHandler struct {
 
 // Topology records what an instance subscribes to and publishes. It is not safe for concurrent use.
 type Topology struct {
-	store   storage.Storage
-	groups  map[string]KnownGroup
-	written map[storage.ID]time.Time
+	store     storage.Storage
+	groups    map[string]KnownGroup
+	retention Retention
+	written   map[storage.ID]time.Time
 }
 
 // NewTopology returns a Topology without groups.
@@ -58,8 +59,11 @@ func (t *Topology) Subscribe(g KnownGroup, topic string) {
 	t.groups[g.Name] = g
 }
 
-// Flush stores the groups and published topics that it has not stored recently.
+// Flush stores the retention, groups and published topics that it has not stored recently.
 func (t *Topology) Flush(ctx context.Context, published []string) error {
+	if err := t.flushRetention(ctx); err != nil {
+		return err
+	}
 	for _, g := range t.groups {
 		if err := refresh(ctx, t, KnownGroups, ids.Derived(g.Version, g.Name), g); err != nil {
 			return err

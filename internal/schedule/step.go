@@ -11,6 +11,8 @@ const (
 	maxOccurrences = 20
 	// maxDefinitions is how many definitions a schedule remembers, unless more have an instance.
 	maxDefinitions = 16
+	// maxCatchUpSpan keeps State.CatchUpEnd within the times that every storage can hold.
+	maxCatchUpSpan = 10 * 365 * 24 * time.Hour
 )
 
 // Calendar computes the occurrences of a Timing.
@@ -79,7 +81,16 @@ func (s *State) step(v view) (due []time.Time, skipped []Gap, changed bool) {
 		due = append(due, v.now)
 		s.RunNow = false
 	}
+	s.CatchUpEnd = v.catchUpEnd(s.Next)
 	return due, skipped, changed || len(due) > 0
+}
+
+// catchUpEnd returns State.CatchUpEnd for the next occurrence.
+func (v view) catchUpEnd(next time.Time) (end time.Time) {
+	for n := 1; n < v.catchUp && end.Before(v.now.Add(maxCatchUpSpan)); n++ {
+		end = v.calendar.Next(latest(next, end))
+	}
+	return end
 }
 
 // skipMissed leaves only the last v.catchUp of the occurrences before the instance's start.

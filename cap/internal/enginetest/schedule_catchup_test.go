@@ -120,3 +120,20 @@ func TestCatchUpLeavesOutAPause(t *testing.T) {
 		wantOccurrences(t, r, "6:00 7:00")
 	})
 }
+
+func TestAnotherRoleKeepsAScheduleThatCanStillCatchUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		weekly := cap.Schedule{Name: "weekly", Cron: "30 2 * * 1", Topic: "t", Payload: "x", CatchUp: 30}
+		r := testrig.Running(t, cap.Options{Schedules: []cap.Schedule{weekly}}, subscribe.To("t", j.Handler))
+		testrig.Elapse(time.Minute)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		testrig.Elapse(6 * 7 * 24 * time.Hour)
+		r.Again(t, cap.Options{Schedules: []cap.Schedule{{Name: "yearly", Cron: "0 0 1 1 *", Topic: "t", CatchUp: 10_000}}}).Started(t)
+		testrig.Elapse(10 * time.Minute)
+		r.Started(t)
+		testrig.Elapse(time.Minute)
+		j.Is(t, "x", "x", "x", "x", "x", "x")
+	})
+}

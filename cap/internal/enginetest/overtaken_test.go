@@ -1,0 +1,171 @@
+package enginetest
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
+	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/memtracker"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// wantRetry retries the one failed message, and confirms that only if it is expected to count as overtaken.
+func wantRetry(t *testing.T, r *testrig.Rig, overtaken bool) {
+	t.Helper()
+	op, failed := r.MustOperator(t), operator.Filter{Box: operator.Received}
+	result, err := op.RetryMatching(t.Context(), failed, operator.Bulk{})
+	if err != nil || result.Done+result.Overtaken != 1 || (result.Overtaken == 1) != overtaken {
+		t.Fatalf("got %+v, %v; want overtaken: %t", result, err, overtaken)
+	}
+	if overtaken {
+		testrig.Done(t, 1)(op.RetryMatching(t.Context(), failed, operator.Bulk{ConfirmOvertaken: true}))
+	}
+}
+
+func publishPrice(t *testing.T, r *testrig.Rig, price string) {
+	t.Helper()
+	testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "price", price, cap.WithKey("lamp"), cap.WithID(cap.IDFor("price", price))))
+	testrig.Elapse(time.Minute)
+}
+
+func TestRetryOfAMessageThatNoSubscriptionHadTaken(t *testing.T) {
+	t.Parallel()
+	ordered := []subscribe.Option{subscribe.Ordered()}
+	for name, c := range map[string]struct {
+		opts      []subscribe.Option
+		later     string
+		wait      time.Duration
+		overtaken bool
+	}{
+		"the last in its order":          {opts: ordered},
+		"a later one in its order":       {opts: ordered, later: "new", overtaken: true},
+		"a later one without an order":   {later: "new"},
+		"its id may have been forgotten": {wait: 22 * time.Hour, overtaken: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				j, opts := testrig.NewJournal(), cap.Options{PollInterval: 10 * time.Second}
+				other := subscribe.To("other", func(context.Context, string) error { return nil })
+				publisher := testrig.New(t, opts)
+				publisher.Queue = memqueue.New(memqueue.Config{Linger: 100 * time.Hour})
+				publisher = publisher.Again(t, opts).Started(t)
+				r := publisher.Again(t, opts, other, subscribe.To("price", j.Handler, c.opts...)).Started(t)
+				testrig.Elapse(time.Minute)
+				testrig.MustDo(t, r.Stop(t.Context()))
+				publishPrice(t, publisher, "old")
+				without := r.Again(t, opts, other).Started(t)
+				testrig.Elapse(3 * time.Hour)
+				testrig.MustDo(t, without.Stop(t.Context()))
+				r.Started(t)
+				want := []string{"old"}
+				if c.later != "" {
+					publishPrice(t, publisher, c.later)
+					want = []string{c.later, "old"}
+				}
+				testrig.Elapse(c.wait)
+				wantRetry(t, r, c.overtaken)
+				testrig.Elapse(time.Hour)
+				j.Is(t, want...)
+			})
+		})
+	}
+}
+
+func TestRetryAfterATrackerMayHaveForgottenItsKey(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for _, age := range []time.Duration{29 * day, 31 * day} {
+		synctest.Test(t, func(t *testing.T) {
+			tracker := memtracker.New(memtracker.Config{Retention: 30 * day})
+			once := subscribe.With(idempotency.Middleware(tracker, idempotency.JSONKey(func(string) string { return "order 7" })))
+			r := testrig.Running(t, cap.Options{}, subscribe.To("price", refusingBad(testrig.NewJournal()), once))
+			publishPrice(t, r, "bad")
+			publishPrice(t, r, "good")
+			testrig.MustDo(t, r.Stop(t.Context()))
+			testrig.Elapse(age)
+			wantRetry(t, r, age > 30*day)
+		})
+	}
+}
+
+func TestRetryKnowsTheRetentionOfStoppedInstances(t *testing.T) {
+	t.Parallel()
+	const week = 7 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		before, after, wait time.Duration
+		onlyPublisher       bool
+		overtaken           bool
+	}{
+		"raised too late":              {before: time.Hour, after: week, wait: 3 * time.Hour, overtaken: true},
+		"raised in time":               {before: 4 * time.Hour, after: week, wait: 3 * time.Hour},
+		"long all along":               {before: week, after: week, wait: 25 * time.Hour},
+		"a publisher keeps more":       {before: time.Hour, after: week, wait: 3 * time.Hour, onlyPublisher: true, overtaken: true},
+		"a publisher keeps less":       {before: week, after: time.Hour, wait: 3 * time.Hour, onlyPublisher: true},
+		"recent, with a stopped group": {before: time.Hour, onlyPublisher: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				subs := []subscribe.Subscription{subscribe.To("price", refusingBad(testrig.NewJournal()), subscribe.Ordered())}
+				r := testrig.Running(t, cap.Options{SucceedMessageExpiredAfter: c.before}, subs...)
+				testrig.Elapse(time.Minute)
+				publishPrice(t, r, "bad")
+				testrig.MustDo(t, r.Stop(t.Context()))
+				testrig.Elapse(c.wait)
+				if c.onlyPublisher {
+					subs = nil
+				}
+				r = r.Again(t, cap.Options{SucceedMessageExpiredAfter: c.after}, subs...).Started(t)
+				testrig.Elapse(time.Minute)
+				wantRetry(t, r, c.overtaken)
+			})
+		})
+	}
+}
+
+func TestRetryFindsALaterMessageUnderAnotherName(t *testing.T) {
+	t.Parallel()
+	for _, then := range []string{"running", "stopped", "rolled back"} {
+		t.Run(then, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				handler := refusingBad(testrig.NewJournal())
+				old := testrig.Running(t, cap.Options{}, subscribe.To("price", handler, subscribe.Ordered()))
+				publishPrice(t, old, "bad")
+				testrig.MustDo(t, old.Stop(t.Context()))
+				r := old.Again(t, cap.Options{}, subscribe.To("price", handler, subscribe.OrderedWith("catalog"))).Started(t)
+				publishPrice(t, r, "new")
+				if then != "running" {
+					testrig.MustDo(t, r.Stop(t.Context()))
+				}
+				if then == "rolled back" {
+					old.Started(t)
+					testrig.Elapse(time.Minute)
+				}
+				wantRetry(t, r, true)
+			})
+		})
+	}
+}
+
+func TestRetryIgnoresTheOtherSubscriptionsOfAStoppedGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{},
+			subscribe.To("price", refusingBad(j), subscribe.Ordered()), subscribe.To("stock", j.Handler, subscribe.Ordered()))
+		publishPrice(t, r, "bad")
+		testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "stock", "5", cap.WithKey("lamp")))
+		testrig.Elapse(time.Minute)
+		j.Is(t, "bad", "5")
+		testrig.MustDo(t, r.Stop(t.Context()))
+		wantRetry(t, r, false)
+	})
+}

@@ -1,0 +1,56 @@
+package metadata
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/storage"
+)
+
+// Retentions is the kind of the entries that hold a Retention. It is part of the stored format.
+const Retentions = "retention"
+
+// Retention says for how long the instances with some groups have kept succeeded rows.
+type Retention struct {
+	Groups []string `json:"groups,omitempty"`
+	// SucceedMessageExpiredAfter and KeepOnlyIDsFor are those of their options.
+	SucceedMessageExpiredAfter time.Duration `json:"succeed_message_expired_after"`
+	KeepOnlyIDsFor             time.Duration `json:"keep_only_ids_for,omitempty"`
+	// From is the start of the first such instance. None has run after Until.
+	From  time.Time `json:"from"`
+	Until time.Time `json:"until"`
+}
+
+// Retain sets the options with which an instance that starts now keeps succeeded rows.
+func (t *Topology) Retain(succeeded, onlyIDs time.Duration) {
+	t.retention = Retention{SucceedMessageExpiredAfter: succeeded, KeepOnlyIDsFor: onlyIDs, From: time.Now()}
+}
+
+// flushRetention extends the entry that the instance shares with all that have its groups and options.
+func (t *Topology) flushRetention(ctx context.Context) error {
+	r := t.retention
+	r.Groups = slices.Sorted(maps.Keys(t.groups))
+	id := storage.ID(ids.Derived(fmt.Sprintf("%q %d %d", r.Groups, r.SucceedMessageExpiredAfter, r.KeepOnlyIDsFor), Retentions))
+	if time.Since(t.written[id]) < topologyRefresh {
+		return nil
+	}
+	entries, err := t.store.FindEntries(ctx, Retentions, []string{id.String()})
+	if err != nil {
+		return err
+	}
+	var stored Retention
+	if len(entries) > 0 && json.Unmarshal(entries[0].Value, &stored) == nil && stored.From.Before(r.From) {
+		r.From = stored.From
+	}
+	r.Until = time.Now().Add(2 * topologyRefresh) // the next write may be late, and the database's clock may differ
+	if err := Open[Retention](t.store, Retentions).Put(ctx, id.String(), r, AuditRetention); err != nil {
+		return err
+	}
+	t.written[id] = time.Now()
+	return nil
+}
