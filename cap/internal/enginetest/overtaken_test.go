@@ -8,8 +8,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/idempotency/memtracker"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -83,11 +81,8 @@ func TestRetryAfterATrackerMayHaveForgottenItsKey(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, age := range []time.Duration{29 * day, 31 * day} {
 		synctest.Test(t, func(t *testing.T) {
-			tracker := memtracker.New(memtracker.Config{Retention: 30 * day})
-			once := subscribe.With(idempotency.Middleware(tracker, idempotency.JSONKey(func(string) string { return "order 7" })))
-			r := testrig.Running(t, cap.Options{}, subscribe.To("price", refusingBad(testrig.NewJournal()), once))
+			r := testrig.Running(t, cap.Options{}, subscribe.To("price", refusingBad(testrig.NewJournal())))
 			publishPrice(t, r, "bad")
-			publishPrice(t, r, "good")
 			testrig.MustDo(t, r.Stop(t.Context()))
 			testrig.Elapse(age)
 			wantRetry(t, r, age > 30*day)

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/idempotency/internal/tenantkey"
+	"github.com/capbus/gocap/internal/message/tenant"
 )
 
 // forgetful records a key after its function, and forgets its oldest keys when it is told to.
@@ -70,7 +70,7 @@ func TestNoTenantIsSkippedWhileKeysExpire(t *testing.T) {
 					tracker := wrap(f)
 					for i, forget := range []int{0, forgotten % 5, forgotten / 5 % 5, forgotten / 25, 0} {
 						*f = forgetful{keys: f.keys, at: at, forget: forget}
-						if ctx := cap.ContextWithTenant(t.Context(), string(rune('a'+i))); !process(ctx, tracker, marking) {
+						if ctx := tenant.With(t.Context(), string(rune('a'+i))); !process(ctx, tracker, marking) {
 							t.Fatalf("%s, marking: %t, at call %d of case %d: tenant %d was skipped, with %q", name, marking, at, forgotten, i, f.keys)
 						}
 					}
