@@ -2,7 +2,6 @@ package metadata
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,6 +25,10 @@ type Retention struct {
 	Until time.Time `json:"until"`
 }
 
+func (r Retention) id() storage.ID {
+	return ids.Derived(Retentions, fmt.Sprintf("%q %d %d", r.Groups, r.SucceedMessageExpiredAfter, r.KeepOnlyIDsFor))
+}
+
 // Retain sets the options with which an instance that starts now keeps succeeded rows.
 func (t *Topology) Retain(succeeded, onlyIDs time.Duration) {
 	t.retention = Retention{SucceedMessageExpiredAfter: succeeded, KeepOnlyIDsFor: onlyIDs, From: time.Now()}
@@ -35,20 +38,22 @@ func (t *Topology) Retain(succeeded, onlyIDs time.Duration) {
 func (t *Topology) flushRetention(ctx context.Context) error {
 	r := t.retention
 	r.Groups = slices.Sorted(maps.Keys(t.groups))
-	id := storage.ID(ids.Derived(fmt.Sprintf("%q %d %d", r.Groups, r.SucceedMessageExpiredAfter, r.KeepOnlyIDsFor), Retentions))
+	id := r.id()
 	if time.Since(t.written[id]) < topologyRefresh {
 		return nil
 	}
-	entries, err := t.store.FindEntries(ctx, Retentions, []string{id.String()})
+	table := Open[Retention](t.store, Retentions)
+	all, err := table.All(ctx)
 	if err != nil {
 		return err
 	}
-	var stored Retention
-	if len(entries) > 0 && json.Unmarshal(entries[0].Value, &stored) == nil && stored.From.Before(r.From) {
-		r.From = stored.From
+	for _, stored := range all {
+		if stored.id() == id && stored.From.Before(r.From) {
+			r.From = stored.From
+		}
 	}
 	r.Until = time.Now().Add(2 * topologyRefresh) // the next write may be late, and the database's clock may differ
-	if err := Open[Retention](t.store, Retentions).Put(ctx, id.String(), r, AuditRetention); err != nil {
+	if err := table.Put(ctx, id.String(), r, AuditRetention); err != nil {
 		return err
 	}
 	t.written[id] = time.Now()
