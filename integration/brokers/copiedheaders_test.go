@@ -104,6 +104,32 @@ func TestItemsThatAreForwardedStraightToAQueue(t *testing.T) {
 	seen.Exactly(t, want)
 }
 
+func TestForwardedItemsAreNoDuplicatesOfAnOldVersionsMessage(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	old, next, store := harness.NewRabbit(t), harness.NewRabbit(t), newStore()
+	var seen harness.Journal
+	headers := amqp091.Table{transport.HeaderID: cap.NewID(), transport.HeaderTopic: "order.placed", transport.HeaderSentTime: "2026-01-02T03:04:05Z"}
+	forward := func(r *harness.Rabbit, item string) {
+		r.WithChannel(t, func(ch *amqp091.Channel) {
+			(&harness.Rabbit{}).Put(t, ch, r.Queue("g"), amqp091.Publishing{Headers: headers, Body: []byte(strconv.Quote(item))})
+		})
+	}
+	subs := harness.WithSubscriptions(harness.Subscribe("order.placed", seen.Handle))
+	bus := harness.StartBus(t, store, nil, old.Options, subs)
+	forward(old, "a")
+	seen.Wait(t, 1)
+	harness.Stop(t, bus)
+
+	harness.StartBus(t, store, nil, next.Options, subs, func(o *cap.Options) { o.AlsoVersions = []string{old.Version} })
+	for _, item := range []string{"a", "b", "c"} {
+		forward(next, item)
+	}
+	seen.WaitFor(t, []string{"b"})
+	testwait.Eventually(t, "the last item is kept", func() bool { return len(store.Records(storage.Inbox)) == 3 })
+	seen.Exactly(t, []string{"a", "b"})
+}
+
 func withTransport(tr transport.Transport) func(*cap.Options) {
 	return func(o *cap.Options) { o.Transport = tr }
 }

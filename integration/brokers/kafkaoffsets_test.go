@@ -100,3 +100,12 @@ func TestKafkaGroupSkipsNothingInANewTopicOfTheSameName(t *testing.T) {
 	waitSent(t, publisher)
 	s.wantEffects(t, s.start(t), append(later, s.first...))
 }
+
+func TestKafkaGroupKeepsThePositionOfATopicThatItsFirstInstanceLacks(t *testing.T) {
+	t.Parallel()
+	s := newStoppedService(t)
+	s.expireOffsets(t)
+	other := harness.Subscribe("order.paid", s.seen.Handle)
+	harness.Stop(t, harness.StartBus(t, s.store, closing(t, kafka.New(s.cfg)), harness.WithSubscriptions(other)))
+	s.wantEffects(t, s.start(t), s.first)
+}

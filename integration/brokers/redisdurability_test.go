@@ -255,3 +255,15 @@ func BenchmarkRedisReplica(b *testing.B) {
 		}
 	}
 }
+
+func TestRedisFirstSendAfterAPromotionWaitsToo(t *testing.T) {
+	t.Parallel()
+	addr := runRedis(t, "port", "")
+	primary, replica := redisClient(t, "redis://"+addr), redisReplica(t, addr, 1)
+	harness.Must(t, redisClient(t, replica.DSN).Do(t.Context(), "replicaof", "no", "one").Err())
+	testwait.Eventually(t, "the replica has left", func() bool { return primary.InfoMap(t.Context()).Item("Replication", "connected_slaves") == "0" })
+	tr := closing(t, redis.New(redis.Config{URL: "redis://" + addr}))
+	if err := tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "first")})[0]; err == nil {
+		t.Error("the old primary has confirmed a message")
+	}
+}

@@ -91,6 +91,20 @@ func TestQueueThatVanishesDuringARestartIsReportedAsALoss(t *testing.T) {
 	})
 }
 
+func TestRabbitMQGroupThatGetsAnotherQueueHasLostNothing(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	r, store := harness.NewRabbit(t), newStore()
+	var seen harness.Journal
+	start := func(queues map[string]string) *cap.Bus {
+		tr := rabbitmq.New(rabbitmq.Config{URL: r.URL, Exchange: r.Exchange, Queues: queues})
+		t.Cleanup(func() { harness.Must(t, tr.Close()) })
+		return harness.StartBus(t, store, nil, r.Options, withTransport(tr), harness.WithSubscriptions(harness.Subscribe("order.placed", seen.Handle)))
+	}
+	harness.Stop(t, start(map[string]string{r.Queue("g"): r.Queue("other")}))
+	wantHealthy(t, start(nil))
+}
+
 // The transport cannot tell a deleted queue that it may not create from one whose node is down.
 func TestRabbitMQMissingAdoptedQueueFailsHealthUntilItReturns(t *testing.T) {
 	t.Parallel()

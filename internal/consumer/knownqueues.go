@@ -56,5 +56,9 @@ func (c *Consumer) hasLastingQueues() bool {
 }
 
 func (c *Consumer) queueNote(kind string, src transport.Source) metadata.QueueNote {
-	return metadata.QueueNote{Store: c.cfg.Storage, Kind: kind, Destination: c.cfg.Transport.Traits().Destination, Queue: src.Group}
+	note := metadata.QueueNote{Store: c.cfg.Storage, Kind: kind, Destination: c.cfg.Transport.Traits().Destination, Queue: src.Group}
+	if locator, ok := transport.As[transport.Locator](c.cfg.Transport); ok {
+		note.Queue += "\x00" + locator.Locate(src.Group)
+	}
+	return note
 }

@@ -43,6 +43,9 @@ func (i topicInfo) recordedID() string {
 	return hex.EncodeToString(i.id[:])
 }
 
+// Locate implements transport.Locator.
+func (t *Transport) Locate(group string) string { return t.consumerGroup(group) }
+
 func readPositions(ctx context.Context, src transport.Source) (positions, error) {
 	recorded := positions{}
 	stored, err := src.Positions.Read(ctx)
@@ -64,7 +67,8 @@ func (t *Transport) fetchCommits(ctx context.Context, group string) (kadm.Offset
 	return commits, nil
 }
 
-// restorePositions commits the recorded position of each partition for which Kafka has none.
+// restorePositions commits the recorded position of each partition for which Kafka has none. That includes
+// the topics of other instances, because Kafka accepts such commits only while the group is empty.
 func (t *Transport) restorePositions(ctx context.Context, src transport.Source) error {
 	if t.invalid != nil || src.Positions == nil {
 		return nil
@@ -93,7 +97,7 @@ func (t *Transport) restorePositions(ctx context.Context, src transport.Source) 
 
 func (t *Transport) expiredCommits(ctx context.Context, src transport.Source) (kadm.Offsets, error) {
 	recorded, err := readPositions(ctx, src)
-	maps.DeleteFunc(recorded, func(name string, p topicPositions) bool { return len(p.Commits) == 0 || !t.subscribesTo(src, name) })
+	maps.DeleteFunc(recorded, func(_ string, p topicPositions) bool { return len(p.Commits) == 0 })
 	if err != nil || len(recorded) == 0 {
 		return nil, err
 	}
@@ -136,8 +140,11 @@ func (w *groupWatch) recordPositions(ctx context.Context, src transport.Source, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
 	defer cancel()
-	if err := w.mergePositions(ctx, src, topics, current, commits); err != nil {
+	complete, err := w.mergePositions(ctx, src, topics, current, commits)
+	if err != nil {
 		w.transport.cfg.Logger.WarnContext(ctx, "the offsets of a Kafka group were not recorded in the database", slog.String("group", src.Group), slog.Any("err", err))
+	}
+	if err != nil || !complete {
 		return
 	}
 	w.mu.Lock()
@@ -163,18 +170,22 @@ func positionsOf(topics []topicInfo, commits kadm.OffsetResponses) positions {
 }
 
 // mergePositions keeps the recorded commits that Kafka has lost, and those of topics that only other instances read.
-func (w *groupWatch) mergePositions(ctx context.Context, src transport.Source, topics []topicInfo, current positions, commits kadm.OffsetResponses) error {
+// It reports whether it has stored all current commits.
+func (w *groupWatch) mergePositions(ctx context.Context, src transport.Source, topics []topicInfo, current positions, commits kadm.OffsetResponses) (bool, error) {
 	recorded, err := readPositions(ctx, src)
 	if err != nil {
-		return err
+		return false, err
 	}
+	complete := true
 	ends, _ := w.transport.listOffsets(ctx, topics, logEnd) // a partition without an answer keeps its record
 	maps.DeleteFunc(recorded, func(name string, _ topicPositions) bool {
 		return len(commits[name]) == 0 && !slices.ContainsFunc(topics, func(topic topicInfo) bool { return topic.name == name })
 	})
 	for name, now := range current {
 		// The commits in a deleted topic can outlast it for a moment.
+		all := len(now.Commits)
 		maps.DeleteFunc(now.Commits, func(index int32, at position) bool { return at.Offset > ends[partition{name, index}] })
+		complete = complete && len(now.Commits) == all
 		before, known := recorded[name]
 		if known && before.ID != now.ID {
 			w.transport.auditor.Lost(ctx, "%s", w.deletedTopic(name))
@@ -188,7 +199,7 @@ func (w *groupWatch) mergePositions(ctx context.Context, src transport.Source, t
 		recorded[name] = now
 	}
 	encoded, _ := json.Marshal(recorded) // it has only strings and numbers
-	return src.Positions.Write(ctx, encoded)
+	return complete, src.Positions.Write(ctx, encoded)
 }
 
 // recordLastPositions is called after the member's last commit.

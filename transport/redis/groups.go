@@ -39,7 +39,8 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (streams 
 	if err != nil {
 		return nil, classify(fmt.Errorf("write keys %s: %w", keys, err))
 	}
-	if !existed && hasWildcard(src.Declared) { // createGroups knows only the streams that a source names
+	wildcards, _ := splitPatterns(src.Topics)
+	if !existed && broker.WasDeclared(transport.Source{Topics: wildcards, Declared: src.Declared}) { // createGroups knows only the streams that a source names
 		t.auditor.Lost(ctx, "group %s disappeared and was created again; unread entries may be lost; %s", src.Group, broker.ResendAdvice)
 	}
 	streams, err = t.joinStreams(ctx, src, nil)

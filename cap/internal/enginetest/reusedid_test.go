@@ -62,9 +62,8 @@ func TestNumericIDOfABusStaysADuplicate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := testrig.NewJournal()
 		r := testrig.Running(t, cap.Options{}, subscribe.To("t", j.Handler))
-		for _, body := range []string{`"first"`, `"second"`} {
-			sendForeign(t, r, "100", body, map[string]string{transport.HeaderID: "100", transport.HeaderSentTime: "2026-03-04T10:20:30.5Z"})
-		}
+		sendForeign(t, r, "100", `"first"`, map[string]string{transport.HeaderID: "100", transport.HeaderSentTime: "2026-03-04T10:20:30.5Z"})
+		sendForeign(t, r, "100", `"second"`, map[string]string{transport.HeaderID: "100", transport.HeaderSentTime: "2026-03-04T10:20:31.5Z"})
 		if handled, failed := j.All(), failuresOf(r); !slices.Equal(handled, []string{"first"}) || len(failed) > 0 {
 			t.Errorf("handled %q, and kept %q as failed", handled, failed)
 		}
