@@ -192,3 +192,90 @@ func TestHiddenDeadlockOnThePlainTransactionFailsItsCommit(t *testing.T) {
 		s.expect("the application's transaction", "")
 	})
 }
+
+// indirectInserts insert item 2 with words that do not show whether they can commit.
+func (s *site) indirectInserts() []string {
+	harness.Must(s.T, s.gorm.Exec("CREATE PROCEDURE place() INSERT INTO items VALUES (2)").Error)
+	return []string{
+		"CALL place()",
+		"SET STATEMENT max_statement_time = 60 FOR INSERT INTO items VALUES (2)",
+		"EXECUTE IMMEDIATE 'INSERT INTO items VALUES (2)'",
+	}
+}
+
+// runLosingDeadlock ignores the error of a further write, which must be refused.
+func (s *site) runLosingDeadlock(ctx context.Context, on execer, statement string, writesMore bool) error {
+	err := s.losingDeadlock(ctx, on, func() error {
+		_, err := on.ExecContext(ctx, statement)
+		return err
+	})
+	if writesMore {
+		_ = insert(ctx, on, 3)
+	}
+	return err
+}
+
+func TestHiddenDeadlockInAProcedureFailsTheWholeTransaction(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		for _, statement := range s.indirectInserts() {
+			for _, writesMore := range []bool{false, true} {
+				order := func(ctx context.Context, tx cap.Tx, on execer) error {
+					if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
+						return err
+					}
+					return s.runLosingDeadlock(ctx, on, statement, writesMore)
+				}
+				plain := func(ctx context.Context, tx cap.Tx) error { return order(ctx, tx, tx.(*gorm.DB).Statement.ConnPool) }
+				errs := map[string]error{
+					"JoinTx": s.bus.JoinTx(s.Context(), func(ctx context.Context, tx cap.Tx) error { return order(ctx, tx, s.sql) }),
+				}
+				if s.kind == "mariadb" {
+					errs["InTx"] = s.bus.InTx(s.Context(), plain)
+					errs["the application's transaction"] = s.store.DB().Transaction(func(tx *gorm.DB) error { return plain(s.Context(), tx) })
+				}
+				for name, err := range errs {
+					if !errors.Is(err, storage.ErrTxDone) || errors.Is(err, storage.ErrConflict) || s.store.IsConflict(err) {
+						s.Errorf("%s with %s: %v, want ErrTxDone and no conflict", name, statement, err)
+					}
+				}
+				s.expect(statement, "")
+			}
+		}
+	})
+}
+
+func TestHandlerWritesNothingAfterAHiddenDeadlockInAProcedure(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		call := s.indirectInserts()[0]
+		s.fails("a returned error", "may be committed", func(ctx context.Context) error { return s.runLosingDeadlock(ctx, s.sql, call, true) })
+		var calls atomic.Int32
+		s.fails("an ignored error", "may be committed", func(ctx context.Context) error {
+			calls.Add(1)
+			_ = s.runLosingDeadlock(ctx, s.sql, call, true)
+			return nil
+		})
+		if calls.Load() != 1 { // a retry would repeat whatever the procedure has committed
+			s.Errorf("%d calls, want 1", calls.Load())
+		}
+	})
+}
+
+func TestHiddenDeadlockWithoutAutocommitFailsTheCommit(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		for _, statement := range []string{"INSERT INTO items VALUES (2)", s.indirectInserts()[0]} {
+			err := s.bus.InTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
+				on := tx.(*gorm.DB).Statement.ConnPool
+				if _, err := on.ExecContext(ctx, "SET autocommit = 0"); err != nil {
+					return err
+				}
+				return s.runLosingDeadlock(ctx, on, statement, false)
+			})
+			if !errors.Is(err, storage.ErrTxDone) && !errors.Is(err, storage.ErrConflict) {
+				s.Errorf("%s: %v, want ErrTxDone or a conflict", statement, err)
+			}
+		}
+	})
+}

@@ -19,6 +19,24 @@ func KeepsMySQLTx(query string) bool {
 	return kind != Unknown && kind != DDL && kind != Control
 }
 
+// MayEndMySQLTxUnseen reports whether a statement that KeepsMySQLTx does not accept can end a transaction
+// although its words do not say so. CALL is an example: the procedure may commit, or hide a deadlock.
+func MayEndMySQLTxUnseen(query string) bool {
+	switch first, rest := MySQL.next(query); strings.ToUpper(first) {
+	case "BEGIN":
+		return MySQL.hasWord(rest, 2, "ATOMIC")
+	case "SET":
+		if strings.Contains(strings.ToUpper(rest), "AUTOCOMMIT") && !MySQL.hasWord(rest, 1, "STATEMENT") {
+			return false
+		}
+	case "CALL", "EXECUTE", "LOAD", "IF", "SELECT", "WITH", "(", "DO", "INSERT", "UPDATE", "DELETE", "REPLACE":
+	default:
+		return false
+	}
+	kind := MySQL.Of(query)
+	return kind != DDL && kind != Control
+}
+
 // mayHideStatement reports whether the server may run something other than what the first words of a text say.
 func mayHideStatement(query string) bool {
 	// The server runs the content of these comments.
