@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -28,16 +30,32 @@ func (m *member) readDurable(ctx context.Context, r *dialect.Reader, q dialect.Q
 	if !needed || m.box != storage.Outbox {
 		return q.Into(ctx, m.s.reads, r)
 	}
-	conn, release, err := m.s.session(ctx)
+	conn, release, err := m.s.pollSession(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, release()) }()
+	defer func() { err = cmp.Or(err, release(err == nil)) }()
 	before := len(r.Records)
 	if err := q.Into(ctx, conn, r); err != nil || len(r.Records) == before {
 		return err
 	}
 	return flushed(flush.Affected(ctx, conn))
+}
+
+// pollSession is session, but takes a kept connection of a crowded pool, so that a poll does not queue with the application.
+func (s *Store) pollSession(ctx context.Context) (conn gorm.ConnPool, release func(sound bool) error, err error) {
+	kept, err := s.kept.takeForEngine(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if kept != nil {
+		return kept.Value, func(sound bool) error {
+			kept.Return(sound)
+			return nil
+		}, nil
+	}
+	conn, end, err := s.session(ctx)
+	return conn, func(bool) error { return end() }, err
 }
 
 // flushDuplicates is called before received messages are acknowledged without a write. Their first
