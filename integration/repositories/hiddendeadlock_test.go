@@ -279,3 +279,45 @@ func TestHiddenDeadlockWithoutAutocommitFailsTheCommit(t *testing.T) {
 		}
 	})
 }
+
+// Only the pool of mysql.Open can tell DDL from a hidden deadlock.
+func TestInTxThatEndsWithDDL(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		err := s.bus.InTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
+			if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
+				return err
+			}
+			return tx.(*gorm.DB).Exec("CREATE TABLE tenant1 (n int)").Error
+		})
+		if s.kind == "mariadb" {
+			harness.Must(s.T, err)
+		} else {
+			s.refused("the commit", err, "may be committed")
+		}
+		s.expect("InTx", "", 9) // the bus does not poll, so it has sent the message because of the commit
+	})
+}
+
+func TestWatchForHiddenDeadlocksGivesNoWrongCount(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		harness.Must(s.T, s.bus.JoinTx(s.Context(), func(ctx context.Context, _ cap.Tx) error {
+			var changed, found int
+			_, err := s.sql.ExecContext(ctx, "UPDATE stock SET n = n + 1 WHERE id <= 5")
+			harness.Must(s.T, err)
+			err = s.sql.QueryRowContext(ctx, "SELECT ROW_COUNT()").Scan(&changed)
+			if s.kind == "own opaque mariadb" {
+				s.refused("ROW_COUNT()", err, "RowsAffected")
+			} else if err != nil || changed != 5 {
+				s.Errorf("ROW_COUNT() is %d with the error %v, want 5", changed, err)
+			}
+			harness.Must(s.T, s.sql.QueryRowContext(ctx, "SELECT SQL_CALC_FOUND_ROWS id AS row_count FROM stock LIMIT 1").Scan(new(int)))
+			harness.Must(s.T, s.sql.QueryRowContext(ctx, "SELECT FOUND_ROWS()").Scan(&found))
+			if found != 200 {
+				s.Errorf("FOUND_ROWS() is %d, want 200", found)
+			}
+			return nil
+		}))
+	})
+}

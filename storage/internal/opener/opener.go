@@ -35,6 +35,9 @@ type Settings struct {
 	// SharesConnections declares that the pool prepares no connection for a tenant, so handlers may share them.
 	SharesConnections bool
 
+	// WatchesTx declares that a connection refuses the commit of a transaction that has ended unseen.
+	WatchesTx bool
+
 	// Reconnect replaces the pool's connections. It is nil unless a hook can give new ones another user.
 	Reconnect func()
 

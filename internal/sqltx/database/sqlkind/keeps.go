@@ -66,6 +66,18 @@ func NamesSavepoint(query string) bool {
 	return MySQL.hasWord(query, 1, "SAVEPOINT", "RELEASE", "ROLLBACK")
 }
 
+// ReadsRowCount reports whether the first statement of a MySQL text reads how many rows the previous one has changed.
+func ReadsRowCount(query string) bool {
+	statement, _ := MySQL.cut(query)
+	diagnostics := MySQL.hasWord(statement, 1, "GET")
+	for token, rest := MySQL.next(statement); token != ""; token, rest = MySQL.next(rest) {
+		if strings.EqualFold(token, "ROW_COUNT") && (diagnostics || MySQL.hasWord(rest, 1, "(")) {
+			return true
+		}
+	}
+	return false
+}
+
 // HidesErrors reports whether a statement can succeed although a deadlock has ended its transaction.
 // MariaDB turns the errors of DO into warnings.
 func HidesErrors(query string) bool { return MySQL.hasWord(query, 1, "DO") }
