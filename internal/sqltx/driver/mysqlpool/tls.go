@@ -14,6 +14,7 @@ type Hook func(context.Context, *mysql.Config) error
 // preferTLS returns a hook that calls first, and then has the effect of tls=preferred unless first has chosen TLS.
 // The DSN's parameter would also let that choice fall back to clear text. And without a hook, the driver
 // shares its settings between connections, so that one server without TLS would turn it off for all later ones.
+// A pinned serverPubKey turns it off, because inside TLS the driver would send the password to an unverified server.
 func preferTLS(first Hook) Hook {
 	return func(ctx context.Context, c *mysql.Config) error {
 		if first != nil {
@@ -21,7 +22,7 @@ func preferTLS(first Hook) Hook {
 				return err
 			}
 		}
-		if c.TLS == nil && strings.HasPrefix(c.Net, "tcp") {
+		if c.TLS == nil && c.ServerPubKey == "" && strings.HasPrefix(c.Net, "tcp") {
 			c.TLS = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it replaces clear text, as sslmode=prefer does
 			c.AllowFallbackToPlaintext = true
 		}
