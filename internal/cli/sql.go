@@ -22,6 +22,7 @@ import (
 	"github.com/capbus/gocap/internal/address"
 	"github.com/capbus/gocap/internal/bridge/builtin"
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/durable"
 	"github.com/capbus/gocap/internal/sqltx/driver/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
@@ -34,6 +35,7 @@ type sqlStore struct {
 	*gormstore.Store
 
 	schema string // as in --schema
+	prefix string // of the tables
 }
 
 // acceptsAnyServer is the AllowLoss of a store on MySQL. The command line sends nothing, and must work beside a
@@ -166,6 +168,25 @@ func (s sqlStore) checkPrivileges(ctx context.Context) (findings []finding, err 
 		findings = append(findings, problem(fmt.Sprintf("%s is denied on %s", list, g.Table), fmt.Sprintf("GRANT %s ON %s TO %s;", list, g.Table, account)))
 	}
 	return findings, nil
+}
+
+// checkDurability reports what acceptsAnyServer hides from Check. It is only a warning beside running instances,
+// because those may have AllowLoss. The check of the schema reports all other errors.
+func (s sqlStore) checkDurability(ctx context.Context, running bool) []finding {
+	if s.name() != "mysql" {
+		return nil
+	}
+	strict := gormstore.New(s.DB(), gormstore.Config{Schema: s.schema, TablePrefix: s.prefix})
+	defer strict.Close() //nolint:errcheck // it does not own the pool
+	err := strict.Check(ctx)
+	if !errors.Is(err, durable.ErrRefused) {
+		return nil
+	}
+	report := problem
+	if running {
+		report = warning
+	}
+	return []finding{report("a bus without AllowLoss does not start: "+errors.Unwrap(err).Error(), "")}
 }
 
 // mayBeMissingTable recognizes the error that MySQL gives a user with grants on single tables, both

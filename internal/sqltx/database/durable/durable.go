@@ -2,6 +2,7 @@
 package durable
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 )
@@ -44,7 +45,10 @@ func HasBinlog(values map[string]string) bool {
 	return values["log_bin"] == "ON" || values["log_bin"] == "1"
 }
 
+// ErrRefused is wrapped by each Refusal, and ends its text.
+var ErrRefused = errors.New("accept that risk with Config.AllowLoss")
+
 // Refusal returns the error for a database that can lose commits. risk gives the setting and the remedy.
 func Refusal(risk string) error {
-	return fmt.Errorf("%s, or accept that risk with Config.AllowLoss", risk)
+	return fmt.Errorf("%s, or %w", risk, ErrRefused)
 }
