@@ -235,7 +235,11 @@ func TestHiddenDeadlockInAProcedureFailsTheWholeTransaction(t *testing.T) {
 					errs["the application's transaction"] = s.store.DB().Transaction(func(tx *gorm.DB) error { return plain(s.Context(), tx) })
 				}
 				for name, err := range errs {
-					if !errors.Is(err, storage.ErrTxDone) || errors.Is(err, storage.ErrConflict) || s.store.IsConflict(err) {
+					want := storage.ErrTxDone
+					if name == "the application's transaction" {
+						want = sql.ErrTxDone
+					}
+					if !errors.Is(err, want) || errors.Is(err, storage.ErrConflict) || s.store.IsConflict(err) {
 						s.Errorf("%s with %s: %v, want ErrTxDone and no conflict", name, statement, err)
 					}
 				}

@@ -22,6 +22,11 @@ func KeepsMySQLTx(query string) bool {
 // MayEndMySQLTxUnseen reports whether a statement that KeepsMySQLTx does not accept can end a transaction
 // although its words do not say so. CALL is an example: the procedure may commit, or hide a deadlock.
 func MayEndMySQLTxUnseen(query string) bool {
+	for _, opening := range []string{"/*!", "/*M!"} { // the server runs the content of these comments
+		if content, ok := strings.CutPrefix(strings.TrimSpace(query), opening); ok {
+			query = strings.TrimLeft(content, "0123456789")
+		}
+	}
 	switch first, rest := MySQL.next(query); strings.ToUpper(first) {
 	case "BEGIN":
 		return MySQL.hasWord(rest, 2, "ATOMIC")
