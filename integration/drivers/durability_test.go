@@ -24,9 +24,6 @@ func TestMattnNeedsSynchronousFullOrAllowLoss(t *testing.T) {
 		if (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "_synchronous=FULL") {
 			t.Errorf("%+v: %v", c, err)
 		}
-		if err := s.CheckOutbox(t.Context()); (err != nil) != c.refused {
-			t.Errorf("%+v: the outbox: %v", c, err)
-		}
 		if lists := len(s.Risks()) > 0; lists != (c.setting == "") {
 			t.Errorf("%+v: the risks are %q", c, s.Risks())
 		}

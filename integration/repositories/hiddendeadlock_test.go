@@ -253,15 +253,18 @@ func TestHandlerWritesNothingAfterAHiddenDeadlockInAProcedure(t *testing.T) {
 	t.Parallel()
 	eachHidingSite(t, func(s *site) {
 		call := s.indirectInserts()[0]
-		s.fails("a returned error", "may be committed", func(ctx context.Context) error { return s.runLosingDeadlock(ctx, s.sql, call, true) })
 		var calls atomic.Int32
+		s.fails("a returned error", "may be committed", func(ctx context.Context) error {
+			calls.Add(1)
+			return s.runLosingDeadlock(ctx, s.sql, call, true)
+		})
 		s.fails("an ignored error", "may be committed", func(ctx context.Context) error {
 			calls.Add(1)
 			_ = s.runLosingDeadlock(ctx, s.sql, call, true)
 			return nil
 		})
-		if calls.Load() != 1 { // a retry would repeat whatever the procedure has committed
-			s.Errorf("%d calls, want 1", calls.Load())
+		if calls.Load() != 2 { // a retry would repeat whatever the procedure has committed
+			s.Errorf("%d calls, want one for each message", calls.Load())
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 )
 
 // control is an error with which a handler rejects, delays or snoozes its message.
@@ -55,7 +56,7 @@ func Snooze(d time.Duration) error { return &control{verb: snooze, wait: max(0, 
 const keyAgain, keyAgainMax = 5 * time.Second, 25 * time.Second
 
 // asControl finds the control value in a handler's error, if there is one. The errors of encryption
-// imply one.
+// imply one, and so does a transaction whose writes may be committed.
 func asControl(err error) *control {
 	var c *control
 	switch {
@@ -63,7 +64,7 @@ func asControl(err error) *control {
 		return c
 	case errors.Is(err, encryption.ErrUnavailable):
 		return &control{verb: snooze, wait: keyAgain, err: err, outage: true}
-	case encryption.IsPermanent(err):
+	case encryption.IsPermanent(err), errors.Is(err, commitguard.ErrEndedUnseen):
 		return &control{verb: reject, err: err}
 	}
 	return nil
