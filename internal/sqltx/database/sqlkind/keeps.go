@@ -19,6 +19,29 @@ func KeepsMySQLTx(query string) bool {
 	return kind != Unknown && kind != DDL && kind != Control
 }
 
+// MayEndMySQLTxUnseen reports whether a statement that KeepsMySQLTx does not accept can end a transaction
+// although its words do not say so. CALL is an example: the procedure may commit, or hide a deadlock.
+func MayEndMySQLTxUnseen(query string) bool {
+	for _, opening := range []string{"/*!", "/*M!"} { // the server runs the content of these comments
+		if content, ok := strings.CutPrefix(strings.TrimSpace(query), opening); ok {
+			query = strings.TrimLeft(content, "0123456789")
+		}
+	}
+	switch first, rest := MySQL.next(query); strings.ToUpper(first) {
+	case "BEGIN":
+		return MySQL.hasWord(rest, 2, "ATOMIC")
+	case "SET":
+		if strings.Contains(strings.ToUpper(rest), "AUTOCOMMIT") && !MySQL.hasWord(rest, 1, "STATEMENT") {
+			return false
+		}
+	case "CALL", "EXECUTE", "LOAD", "IF", "SELECT", "WITH", "(", "DO", "INSERT", "UPDATE", "DELETE", "REPLACE":
+	default:
+		return false
+	}
+	kind := MySQL.Of(query)
+	return kind != DDL && kind != Control
+}
+
 // mayHideStatement reports whether the server may run something other than what the first words of a text say.
 func mayHideStatement(query string) bool {
 	// The server runs the content of these comments.
@@ -46,6 +69,18 @@ func CreatesProcedure(query string) bool {
 // NamesSavepoint reports whether a statement that KeepsMySQLTx accepts sets, releases or rolls back to a savepoint.
 func NamesSavepoint(query string) bool {
 	return MySQL.hasWord(query, 1, "SAVEPOINT", "RELEASE", "ROLLBACK")
+}
+
+// ReadsRowCount reports whether the first statement of a MySQL text reads how many rows the previous one has changed.
+func ReadsRowCount(query string) bool {
+	statement, _ := MySQL.cut(query)
+	diagnostics := MySQL.hasWord(statement, 1, "GET")
+	for token, rest := MySQL.next(statement); token != ""; token, rest = MySQL.next(rest) {
+		if strings.EqualFold(token, "ROW_COUNT") && (diagnostics || MySQL.hasWord(rest, 1, "(")) {
+			return true
+		}
+	}
+	return false
 }
 
 // HidesErrors reports whether a statement can succeed although a deadlock has ended its transaction.
