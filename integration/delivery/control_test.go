@@ -86,7 +86,11 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 		close(release)
 		harness.Must(t, err)
 		effects.Wait(t, 3)
-		testwait.Eventually(t, "the retry is accepted", func() bool { return act(op.Retry, 2) == nil })
+		testwait.Eventually(t, "the retry is accepted", func() bool {
+			givenUp := operator.Filter{Box: operator.Received, IDs: []string{rows[2].ID}}
+			res, err := op.RetryMatching(t.Context(), givenUp, operator.Bulk{ConfirmOvertaken: true})
+			return err == nil && res.Done == 1
+		})
 		effects.Wait(t, 4)
 		harness.WaitStoreIdle(t, store)
 		if got := effects.Entries(); !slices.Equal(got, []string{"alone", "kept", "last", "given up"}) {

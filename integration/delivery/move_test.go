@@ -71,18 +71,20 @@ func TestMovingASubscriptionChargesEachOrderOnce(t *testing.T) {
 	harness.SameElements(t, charges(), want)
 }
 
-func TestAReturnToAFormerGroupIsNotRefused(t *testing.T) {
+func TestARefusedMoveLeavesTheFormerGroupUsable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	rabbit, store := harness.NewRabbit(t), harness.NewStore(t, "postgres")
-	start := func(group string) *cap.Bus {
+	newBus := func(group string) *cap.Bus {
 		charge := gormstore.Handle(func(context.Context, *gorm.DB, string) error { return nil })
-		return harness.StartBus(t, store, nil, rabbit.Clone(t).Options, harness.WithSubscriptions(
+		return harness.NewBus(t, store, nil, rabbit.Clone(t).Options, harness.WithSubscriptions(
 			harness.Subscribe("order.shipped", new(harness.Journal).Handle), harness.Subscribe("order.placed", charge, subscribe.Group(group))))
 	}
-	old := start("other")
-	start("g")
-	harness.Stop(t, start("other")) // an old instance restarts during the rollout
+	old := harness.Start(t, newBus("other"))
+	if err := newBus("g").Start(t.Context()); err == nil || !strings.Contains(err.Error(), "OwnWorkers") {
+		t.Fatalf("Start returned %v", err)
+	}
+	harness.Stop(t, harness.Start(t, newBus("other"))) // an old instance restarts during the rollout
 	harness.Stop(t, old)
-	harness.WantNote(t, start("other"), "both would handle each message")
+	harness.Start(t, newBus("other"))
 }

@@ -58,7 +58,8 @@ func TestAChangeOfGroupIsRefused(t *testing.T) {
 		"renamed, with a wrapped function":   {release{subscribe.To("b", inTx(chargeOrder))}, release{subscribe.To("b", inTx(chargeOrder), own)}, true},
 		"role with another closure": {
 			release{subscribe.To("b", func(context.Context, string) error { return nil })},
-			release{subscribe.To("b", func(context.Context, string) error { return nil }, own)}, false,
+			release{subscribe.To("b", func(context.Context, string) error { return nil }, own)},
+			false,
 		},
 		"role with other code": {release{before}, release{subscribe.To("b", shipOrder, own)}, false},
 	} {

@@ -10,7 +10,7 @@ import (
 // wrappers return plain functions, which can carry no mark of their own.
 var txWrappers sync.Map //nolint:gochecknoglobals // it describes the program, not a bus
 
-// question is a context with which a wrapper only says what it wraps.
+// question is a context with which a wrapper only says what it wraps. It calls none of its methods.
 type question struct {
 	context.Context //nolint:containedctx // it is a context
 
@@ -42,7 +42,7 @@ func Unwrapped[T any](fn func(context.Context, T) error) any {
 	if !IsTxWrapper(fn) {
 		return fn
 	}
-	q := &question{Context: context.Background()}
+	q := new(question)
 	var none T
 	_ = fn(q, none) // it only answers
 	return q.wrapped
