@@ -87,7 +87,7 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 		harness.Must(t, err)
 		effects.Wait(t, 3)
 		testwait.Eventually(t, "the retry is accepted", func() bool {
-			givenUp := operator.Filter{Box: operator.Received, IDs: []string{rows[2].ID}}
+			givenUp := operator.Filter{Box: operator.Received, MessageID: rows[2].MessageID}
 			res, err := op.RetryMatching(t.Context(), givenUp, operator.Bulk{ConfirmOvertaken: true})
 			return err == nil && res.Done == 1
 		})
