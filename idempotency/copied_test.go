@@ -28,3 +28,30 @@ func TestCopiedIDWithAnotherBodyIsRejectedWithoutAnInbox(t *testing.T) {
 		}
 	}
 }
+
+func TestOriginalIsRejectedOnlyIfACopyOfItsHeadersTookItsKey(t *testing.T) {
+	t.Parallel()
+	h := idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.MessageID)(subscribe.HandlerFunc(func(context.Context, *transport.Message) error {
+		return nil
+	}))
+	for i, step := range []struct {
+		id, body         string
+		isCopy, rejected bool
+	}{
+		{id: "1", body: "order"},
+		{id: "1", body: "order"},
+		{id: "2", body: "item", isCopy: true},
+		{id: "2", body: "order", rejected: true},
+		{id: "3", body: "order", isCopy: true},
+		{id: "3", body: "order"},
+	} {
+		headers := map[string]string{transport.HeaderID: step.id, transport.HeaderSentTime: "2026-01-02T03:04:05Z"}
+		if step.isCopy {
+			wire.MarkArrival(headers, "order")
+		}
+		err := h.Handle(t.Context(), &transport.Message{ID: step.id, Topic: "order", Headers: headers, Body: []byte(step.body)})
+		if (err != nil) != step.rejected {
+			t.Errorf("step %d, %+v: %v", i, step, err)
+		}
+	}
+}

@@ -1,9 +1,12 @@
 package brokers
 
 import (
+	"context"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -11,11 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/memtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 	"github.com/capbus/gocap/transport/nats"
@@ -102,6 +108,32 @@ func TestItemsThatAreForwardedStraightToAQueue(t *testing.T) {
 	want := []string{"a", "b", "c"}
 	seen.WaitFor(t, want)
 	seen.Exactly(t, want)
+}
+
+func TestItemsThatAreForwardedToAGroupWithoutAnInbox(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	r := harness.NewRabbit(t)
+	var seen harness.Journal
+	parked := make(chan string, 10)
+	once := subscribe.With(idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.MessageID))
+	harness.StartBus(t, newStore(), nil, r.Options,
+		harness.WithSubscriptions(harness.Subscribe("order.placed", seen.Handle, once, subscribe.BrokerRetry(time.Second), subscribe.Concurrency(1))),
+		func(o *cap.Options) {
+			o.FailedThresholdCallback = func(_ context.Context, f cap.FailedInfo) { parked <- string(f.Message.Body) }
+		})
+	headers := amqp091.Table{transport.HeaderID: cap.NewID(), transport.HeaderTopic: "order.placed", transport.HeaderSentTime: "2026-01-02T03:04:05Z"}
+	for _, item := range []string{"a", "a", "b", "c"} {
+		r.WithChannel(t, func(ch *amqp091.Channel) {
+			(&harness.Rabbit{}).Put(t, ch, r.Queue("g"), amqp091.Publishing{Headers: headers, Body: []byte(strconv.Quote(item))})
+		})
+		seen.Wait(t, 1)
+	}
+	testwait.Eventually(t, "the other items are parked", func() bool { return len(parked) >= 2 })
+	if got := slices.Sorted(slices.Values([]string{<-parked, <-parked})); !slices.Equal(got, []string{`"b"`, `"c"`}) {
+		t.Errorf("%s are parked, want b and c", got)
+	}
+	seen.Exactly(t, []string{"a"})
 }
 
 func TestForwardedItemsAreNoDuplicatesOfAnOldVersionsMessage(t *testing.T) {

@@ -1,9 +1,11 @@
 package brokers
 
 import (
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -32,6 +34,12 @@ func newStoppedService(t *testing.T) *stoppedService {
 	bus := s.start(t)
 	s.first = harness.PublishRange(t, bus, "order.placed", 0, 20)
 	s.seen.WaitFor(t, s.first)
+	s.stopAndForget(t, bus)
+	return s
+}
+
+func (s *stoppedService) stopAndForget(t *testing.T, bus *cap.Bus) {
+	t.Helper()
 	op, err := bus.Operator()
 	harness.Must(t, err)
 	harness.Stop(t, bus)
@@ -39,7 +47,6 @@ func newStoppedService(t *testing.T) *stoppedService {
 	if err != nil || deleted.Done != len(s.first) {
 		t.Fatalf("deleting the inbox returned %+v, %v", deleted, err)
 	}
-	return s
 }
 
 func (s *stoppedService) start(t *testing.T) *cap.Bus {
@@ -107,5 +114,58 @@ func TestKafkaGroupKeepsThePositionOfATopicThatItsFirstInstanceLacks(t *testing.
 	s.expireOffsets(t)
 	other := harness.Subscribe("order.paid", s.seen.Handle)
 	harness.Stop(t, harness.StartBus(t, s.store, closing(t, kafka.New(s.cfg)), harness.WithSubscriptions(other)))
+	s.wantEffects(t, s.start(t), s.first)
+}
+
+func TestKafkaPositionIsRecordedAfterTheLogEndWasUnknown(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	cluster := startKafka(t)
+	var silent atomic.Bool
+	var unanswered atomic.Int32
+	cluster.ControlKey(kmsg.ListOffsets.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		if !silent.Load() {
+			return nil, nil, false
+		}
+		unanswered.Add(1)
+		return request.ResponseKind(), nil, true
+	})
+	s := &stoppedService{store: newStore(), cfg: kafka.Config{Brokers: cluster.ListenAddrs()[0], Partitions: 1, RefreshInterval: refresh}}
+	s.admin = kadm.NewClient(kafkaClient(t, s.cfg.Brokers))
+	bus := s.start(t)
+	s.first = harness.PublishRange(t, bus, "order.placed", 0, 1)
+	s.seen.WaitFor(t, s.first)
+
+	silent.Store(true)
+	s.first = append(s.first, harness.PublishRange(t, bus, "order.placed", 1, 20)...)
+	testwait.Eventually(t, "all records are committed", func() bool {
+		commits, err := s.admin.FetchOffsets(t.Context(), s.group())
+		return err == nil && commits["order.placed"][0].At == 20
+	})
+	unanswered.Store(0)
+	testwait.Eventually(t, "several checks have had no answer", func() bool { return unanswered.Load() > 10 })
+	silent.Store(false)
+	s.seen.WaitFor(t, s.first)
+	s.stopAndForget(t, bus)
+	s.expireOffsets(t)
+	s.wantEffects(t, s.start(t), s.first)
+}
+
+// The positions belong to the consumer group, so a mistyped name neither replaces nor inherits them.
+func TestKafkaPositionOutlastsARunUnderAnotherConsumerGroup(t *testing.T) {
+	t.Parallel()
+	s := newStoppedService(t)
+	s.expireOffsets(t)
+	mistyped := s.cfg
+	mistyped.Groups = map[string]string{"g.v1": s.group() + "x"}
+	tr := closing(t, kafka.New(mistyped))
+	if own := closing(t, kafka.New(s.cfg)); tr.Locate("g.v1") == own.Locate("g.v1") {
+		t.Errorf("both consumer groups are located at %q", tr.Locate("g.v1"))
+	}
+	bus := harness.NewBus(t, s.store, tr, harness.WithSubscriptions(harness.Subscribe("order.placed", s.seen.Handle)))
+	if err := bus.Start(t.Context()); err == nil {
+		t.Fatal("the bus has started with a consumer group that does not exist")
+	}
 	s.wantEffects(t, s.start(t), s.first)
 }

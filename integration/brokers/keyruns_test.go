@@ -58,7 +58,7 @@ func keyRunLimit(tr transport.Transport) int {
 func TestRedisKeyRun(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	const length, publisher = 20, "~order.* ~gocap:topics +xadd +sadd"
+	const length, publisher = 20, "~order.* ~gocap:topics +xadd +sadd +info"
 	for name, c := range map[string]struct {
 		rules   string
 		prepare []any

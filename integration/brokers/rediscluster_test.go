@@ -105,7 +105,7 @@ func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
 func TestRedisPublisherWithLeastPrivilegesFollowsMigration(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +eval +cluster|slots +command +asking"
+	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +info +eval +cluster|slots +command +asking"
 	nodes := redisCluster(t, 2)
 	for _, node := range nodes {
 		harness.Must(t, node.client.ACLSetUser(t.Context(), "app", strings.Fields("on >"+secret+" "+rules)...).Err())

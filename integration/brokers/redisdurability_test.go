@@ -195,13 +195,31 @@ func TestRedisOnlySendersNeedWait(t *testing.T) {
 	testenv.Full(t)
 	addr := runRedis(t, "port", "")
 	redisReplica(t, addr, 1)
-	wantRefusal(t, redisAs(t, addr, redisPublisherACL+" +info", redis.Config{}), "WAIT")
+	wantRefusal(t, redisAs(t, addr, redisPublisherACL, redis.Config{}), "WAIT")
 	bus, seen := listen(t, closing(t, redisAs(t, addr, redisConsumerACL+" +info", redis.Config{})), "order.placed")
-	for _, rules := range []string{"", " +info +wait"} {
-		publisher := harness.Start(t, newBus(t, closing(t, redisAs(t, addr, redisPublisherACL+rules, redis.Config{}))))
-		seen.WaitFor(t, harness.PublishRange(t, publisher, "order.placed", seen.Len(), seen.Len()+1))
-		wantHealthy(t, publisher, bus)
+	publisher := harness.Start(t, newBus(t, closing(t, redisAs(t, addr, redisPublisherACL+" +wait", redis.Config{}))))
+	seen.WaitFor(t, harness.PublishRange(t, publisher, "order.placed", 0, 1))
+	wantHealthy(t, publisher, bus)
+}
+
+func TestRedisSenderNeedsInfo(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", "")
+	const blind = redisPublisherACL + " -info"
+	wantRefusal(t, redisAs(t, addr, blind, redis.Config{}), "+info")
+	wantRefusal(t, redisAs(t, addr, blind+" +wait", redis.Config{Replicas: 1}), "+info")
+	wantRefusal(t, redis.New(redis.Config{URL: "redis://" + runRedis(t, "port", `rename-command INFO ""`)}), "INFO")
+
+	// The server may have been down at Start.
+	if err := redisSend(t, closing(t, redisAs(t, addr, blind, redis.Config{})), "waiting"); !errors.Is(err, transport.ErrUnavailable) {
+		t.Errorf("Send returned %v", err)
 	}
+	_, seen := listen(t, closing(t, redisAs(t, addr, redisConsumerACL, redis.Config{})), "order.placed")
+	publisher := harness.Start(t, newBus(t, closing(t, redisAs(t, addr, blind, redis.Config{AllowLoss: true}))))
+	want := harness.PublishRange(t, publisher, "order.placed", 0, 1)
+	seen.WaitFor(t, want)
+	seen.Exactly(t, want)
 }
 
 // Hosted servers have no append-only file, and no replica for a while after a failover.

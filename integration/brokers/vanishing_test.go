@@ -91,6 +91,28 @@ func TestQueueThatVanishesDuringARestartIsReportedAsALoss(t *testing.T) {
 	})
 }
 
+func TestRedisGroupWithOnlyWildcardsReportsItsLossAfterARestart(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	cfg, client := redisConfig(t)
+	store := newStore()
+	var seen harness.Journal
+	start := func() *cap.Bus {
+		return harness.StartBus(t, store, closing(t, redis.New(cfg)), harness.WithSubscriptions(harness.Subscribe("order.*", seen.Handle)))
+	}
+	bus := start()
+	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 3))
+	harness.Stop(t, bus)
+	bus = start()
+	wantHealthy(t, bus)
+	harness.Stop(t, bus)
+
+	keys, err := client.Keys(t.Context(), cfg.Prefix+"*").Result()
+	harness.Must(t, err)
+	harness.Must(t, client.Del(t.Context(), keys...).Err())
+	wantReason(t, start(), "gocap reconcile, and send them again with gocap replay")
+}
+
 func TestRabbitMQGroupThatGetsAnotherQueueHasLostNothing(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)

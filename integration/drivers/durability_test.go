@@ -4,7 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func TestMattnNeedsSynchronousFullOrAllowLoss(t *testing.T) {
@@ -27,6 +32,23 @@ func TestMattnNeedsSynchronousFullOrAllowLoss(t *testing.T) {
 		if lists := len(s.Risks()) > 0; lists != (c.setting == "") {
 			t.Errorf("%+v: the risks are %q", c, s.Risks())
 		}
+		must(t, s.Close())
+	}
+}
+
+func TestPublishWithoutStartIsRefusedOnALazyPool(t *testing.T) {
+	t.Parallel()
+	for setting, refused := range map[string]bool{"": true, "&_synchronous=FULL": false} {
+		file, _, _ := strings.Cut(mattn.database(t), "?")
+		migrated := mattn.store(t, mattn.pool(t, file+"?_txlock=immediate&_busy_timeout=10000&_journal_mode=WAL"+setting))
+		must(t, migrated.Migrate(t.Context()))
+		s := gormstore.New(migrated.DB(), gormstore.Config{}) // it has not seen the database
+		bus, err := cap.New(cap.Options{Storage: s, Transport: memqueue.New(memqueue.Config{})})
+		must(t, err)
+		testwait.Eventually(t, "Publish follows the setting", func() bool { // the first call waits only briefly for it
+			err := s.DB().Transaction(func(tx *gorm.DB) error { return bus.Publish(t.Context(), tx, "t", 1) })
+			return !refused && err == nil || refused && err != nil && strings.Contains(err.Error(), "_synchronous=FULL")
+		})
 		must(t, s.Close())
 	}
 }

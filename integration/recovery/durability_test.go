@@ -250,6 +250,10 @@ func TestLazyInnoDBNeedsAllowLoss(t *testing.T) {
 				t.Errorf("with %s, and AllowLoss %t in the store and %t in the queue: %v", lazy, storeAllows, !storeAllows, err)
 			}
 		}
+		unstarted := harness.NewBus(t, harness.OpenStore(t, "mariadb", dsn, 2), memqueue.New(memqueue.Config{}))
+		if err := unstarted.Publish(t.Context(), cap.NoTx, "t", 1); err == nil || !strings.Contains(err.Error(), lazy) {
+			t.Errorf("with %s, Publish without Start: %v", lazy, err)
+		}
 		if settings, err := start(true, true); err != nil || !harness.Mentions(settings, lazy) {
 			t.Errorf("with %s and AllowLoss: settings %q, error %v", lazy, settings, err)
 		}

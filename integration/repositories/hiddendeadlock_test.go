@@ -171,9 +171,13 @@ func TestHiddenDeadlockOnThePlainTransactionFailsItsCommit(t *testing.T) {
 			if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
 				return err
 			}
-			return s.insertLosingDeadlock(ctx, tx.(*gorm.DB).Statement.ConnPool)
+			on := tx.(*gorm.DB).Statement.ConnPool
+			if err := s.insertLosingDeadlock(ctx, on); err != nil {
+				return err
+			}
+			return insert(ctx, on, 3)
 		})
-		if !errors.Is(err, want) {
+		if !errors.Is(err, want) && !s.store.IsConflict(err) {
 			s.Errorf("got %v, want %v", err, want)
 		}
 		s.expect("InTx", "")
@@ -191,6 +195,76 @@ func TestHiddenDeadlockOnThePlainTransactionFailsItsCommit(t *testing.T) {
 		}
 		s.expect("the application's transaction", "")
 	})
+}
+
+func TestHandlerOnThePlainTransactionIsRepeatedWhole(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		var calls atomic.Int32
+		handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error {
+			err := insert(ctx, tx, 1)
+			if err == nil && calls.Add(1) == 1 {
+				err = s.insertLosingDeadlock(ctx, tx)
+			}
+			if err != nil {
+				return err
+			}
+			return insert(ctx, tx, 3) // it is a duplicate if the first call has committed it
+		})
+		s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+		s.expect("the handler", "", 1, 3)
+		if calls.Load() != 2 {
+			s.Errorf("%d calls, want 2", calls.Load())
+		}
+	})
+}
+
+// A connection that returned to the pool without autocommit would lose the application's next writes.
+func TestPoolKeepsAutocommitHoweverATransactionEnds(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		pool, err := s.store.DB().DB()
+		harness.Must(s.T, err)
+		for name, end := range map[string]func(tx *gorm.DB, cancel func()) error{
+			"a commit":         func(*gorm.DB, func()) error { return nil },
+			"an error":         func(*gorm.DB, func()) error { return errPlanned },
+			"its own rollback": func(tx *gorm.DB, _ func()) error { return tx.Rollback().Error },
+			"a cancellation": func(_ *gorm.DB, cancel func()) error {
+				cancel()
+				return nil
+			},
+		} {
+			ctx, cancel := context.WithCancel(s.Context())
+			err := s.bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+				harness.Must(s.T, insert(ctx, tx.(*gorm.DB).Statement.ConnPool, 1))
+				return end(tx.(*gorm.DB), cancel)
+			})
+			cancel()
+			s.wantAutocommit(name, pool, pool.Stats().OpenConnections)
+			if name != "a commit" {
+				s.expect(name, "")
+				continue
+			}
+			harness.Must(s.T, err)
+			s.expect(name, "", 1)
+		}
+	})
+}
+
+// wantAutocommit checks n different connections of the pool.
+func (s *site) wantAutocommit(name string, pool *sql.DB, n int) {
+	if n == 0 {
+		return
+	}
+	conn, err := pool.Conn(s.Context())
+	harness.Must(s.T, err)
+	defer conn.Close()
+	var on bool
+	harness.Must(s.T, conn.QueryRowContext(s.Context(), "SELECT @@autocommit").Scan(&on))
+	if !on {
+		s.Errorf("after %s, the pool has a connection without autocommit", name)
+	}
+	s.wantAutocommit(name, pool, n-1)
 }
 
 // indirectInserts insert item 2 with words that do not show whether they can commit.

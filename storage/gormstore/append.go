@@ -43,6 +43,9 @@ func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 	if err := checkDistinct(recs); err != nil {
 		return err
 	}
+	if err := w.s.checkDurabilityToPublish(ctx); err != nil {
+		return fmt.Errorf("gormstore: append: %w", err)
+	}
 	// One call at a time, or it could report as a duplicate a row that another, failing call is about to delete.
 	if err := w.inTurn(ctx, func(ctx context.Context) error { return w.append(ctx, recs) }); err != nil {
 		return fmt.Errorf("gormstore: append: %w", w.s.txError(err))

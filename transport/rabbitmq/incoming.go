@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -42,6 +43,7 @@ func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *transport.Message {
 	m := c.incoming(queue, d)
 	delete(m.Headers, headerRetryState) // a handler may pass its headers on
+	delete(m.Headers, headerUnparked)
 	takes := func(topic string) bool {
 		return slices.ContainsFunc(patterns, func(p string) bool { return transport.Match(p, topic) })
 	}
@@ -85,6 +87,24 @@ func (c Config) tookOtherRoute(queue, topic string, d amqp091.Delivery) bool {
 		return exchange != own.Exchange
 	}
 	return key != own.Key
+}
+
+// isForwardedToQueue reports whether another program has sent a message straight to the queue, and it has no mark of arrival yet.
+// Our own copies take the same way, but have a header of ours, or have come through another queue.
+func (c Config) isForwardedToQueue(queue string, m *transport.Message, d *amqp091.Delivery) bool {
+	if d.Exchange != "" || d.RoutingKey != queue || wire.ArrivedOn(m.Headers) != "" {
+		return false
+	}
+	if own := c.publishRoute(m.Topic); own.Exchange == "" && own.Key == queue {
+		return false
+	}
+	for name := range d.Headers {
+		if strings.HasPrefix(name, headerParkPrefix) {
+			return false
+		}
+	}
+	exchange, key := firstRoute(d.Headers, queue)
+	return exchange == "" && key == ""
 }
 
 // sentTo reports whether what came by this name was sent to the topic of the same name,

@@ -83,3 +83,28 @@ func TestRouteThatContradictsTheHeadersIsMarked(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnotherProgramForwardsToTheQueue(t *testing.T) {
+	t.Parallel()
+	cfg := New(Config{Routes: map[string]Route{"own": {Key: "q"}}}).cfg
+	died := func(exchange, key string) amqp091.Table {
+		return amqp091.Table{headerDeaths: []any{amqp091.Table{"queue": "q", "exchange": exchange, "routing-keys": []any{key}}}}
+	}
+	for name, c := range map[string]struct {
+		topic string
+		d     amqp091.Delivery
+		want  bool
+	}{
+		"forwarded":             {"t", amqp091.Delivery{RoutingKey: "q"}, true},
+		"forwarded and retried": {"t", amqp091.Delivery{RoutingKey: "q", Headers: died("", "q")}, true},
+		"published":             {"t", amqp091.Delivery{Exchange: "x", RoutingKey: "t"}, false},
+		"published and retried": {"t", amqp091.Delivery{RoutingKey: "q", Headers: died("x", "t")}, false},
+		"on its own route":      {"own", amqp091.Delivery{RoutingKey: "q"}, false},
+		"copied for a retry":    {"t", amqp091.Delivery{RoutingKey: "q", Headers: amqp091.Table{headerRetryState: "1 0 q"}}, false},
+		"back from parking":     {"t", amqp091.Delivery{RoutingKey: "q", Headers: unparked(amqp091.Delivery{}).Headers}, false},
+	} {
+		if got := cfg.isForwardedToQueue("q", &transport.Message{Topic: c.topic}, &c.d); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -80,7 +80,7 @@ func (t *Transport) unpark(ctx context.Context, group, id string, first bool) (*
 			return err
 		}
 		p = t.parked(queue, d)
-		if err := t.sendTo(ctx, queue, publishing(d, withoutDeaths(d.Headers))); err != nil {
+		if err := t.sendTo(ctx, queue, unparked(d)); err != nil {
 			return err
 		}
 		if err := co.do(ctx, func() error { return d.Ack(false) }, nil); err != nil {
@@ -172,4 +172,14 @@ func (t *Transport) repark(ctx context.Context, co *conn, name string, d amqp091
 		return err
 	}
 	return classify(co.do(ctx, func() error { return d.Ack(false) }, nil))
+}
+
+// headerUnparked tells the copy of a parked message from one that another program has sent to the queue.
+const headerUnparked = headerParkPrefix + "back"
+
+// unparked returns the copy of a parked message for its group's queue.
+func unparked(d amqp091.Delivery) amqp091.Publishing {
+	headers := withoutDeaths(d.Headers)
+	headers[headerUnparked] = true
+	return publishing(d, headers)
 }

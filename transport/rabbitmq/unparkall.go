@@ -55,7 +55,7 @@ func (t *Transport) unparkBatch(ctx context.Context, co *conn, ch *amqp091.Chann
 		}
 		fetched = append(fetched, d)
 		bytes += len(d.Body)
-		copies = append(copies, &outgoing{key: queue, pub: publishing(d, withoutDeaths(d.Headers))})
+		copies = append(copies, &outgoing{key: queue, pub: unparked(d)})
 	}
 	t.shared.publish.send(ctx, copies, t.cfg.declareExchange)
 	for i, d := range fetched {

@@ -8,12 +8,16 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-const acceptLoss = "or set Config.AllowLoss if messages may be lost"
+const (
+	acceptLoss = "or set Config.AllowLoss if messages may be lost"
+	needsInfo  = "without INFO, a sender sees neither the replicas nor the settings that lose messages; grant +info and +wait, " + acceptLoss
+)
 
 var (
 	errLoading     = errors.New("the server is loading its data")
 	errReplicaGone = errors.New("the server has lost its replica, and would lose messages in a crash; " +
 		"connect a replica, set appendonly yes, " + acceptLoss)
+	errNoInfo   = setupError(needsInfo)
 	errVolatile = setupError("the server loses messages in a crash, because it has neither an append-only file nor a replica; " +
 		"set appendonly yes, add a replica, " + acceptLoss)
 )
@@ -32,7 +36,7 @@ func (t *Transport) verifyDurability(ctx context.Context, info serverInfo) error
 	})
 }
 
-// checkDurability accepts a server that hides its settings. Audit reports that.
+// checkDurability accepts a setting that the server leaves out.
 func (t *Transport) checkDurability(info serverInfo) error {
 	switch {
 	case info.evictsStreams():

@@ -99,3 +99,30 @@ func TestOriginalIsKeptIfACopyOfItsHeadersCameFirst(t *testing.T) {
 		testrig.WantOneWith(t, failuresOf(r), `"order": `)
 	})
 }
+
+func TestOtherBodyIsKeptAfterTheFirstWasCompacted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first, second := testrig.NewJournal(), testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{KeepOnlyIDsFor: 30 * 24 * time.Hour},
+			subscribe.To("t", first.Handler, subscribe.Name("first")), subscribe.To("t", second.Handler, subscribe.Name("second")))
+		sendCopies(t, r, "", "a", "a")
+		sendForeign(t, r, "order", `"a second publication"`, map[string]string{transport.HeaderID: "order", transport.HeaderSentTime: "2000-01-02T00:00:00Z"})
+		if failed := failuresOf(r); len(failed) > 0 {
+			t.Fatalf("duplicates have failed: %q", failed)
+		}
+
+		sendCopies(t, r, "", "b", "b", "a")
+		op, err := r.Operator()
+		testrig.MustDo(t, err)
+		_, err = op.RetryMatching(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Bulk{})
+		testrig.MustDo(t, err)
+		testrig.Elapse(time.Minute)
+		sendCopies(t, r, "", "a", "b")
+		first.Is(t, "a", "b")
+		second.Is(t, "a", "b")
+		if failed := failuresOf(r); len(failed) > 0 {
+			t.Errorf("duplicates have failed: %q", failed)
+		}
+	})
+}

@@ -50,7 +50,7 @@ func New(cfg dialect.Settings) (dialect.Dialect, error) {
 func (d *sqlite) Name() string { return "sqlite" }
 
 func (d *sqlite) Capabilities() dialect.Capabilities {
-	return dialect.Capabilities{Returning: true, CancelAbortsTx: true, CacheStatements: true, Embedded: true}
+	return dialect.Capabilities{Returning: true, CancelAbortsTx: true, CacheStatements: true, Embedded: true, MayLoseCommits: true}
 }
 
 func (d *sqlite) table(b storage.Box) string {
