@@ -95,7 +95,7 @@ func (b *Bus) encodeHeaders(m *Message, key string) ([]byte, error) {
 		}
 	}
 	if v := b.validator; v != nil {
-		if err := v.Validate(m); err != nil {
+		if err := v.Validate(asSent(m)); err != nil {
 			return nil, fmt.Errorf("transport %s: %w", b.traits().Name, err)
 		}
 	}

@@ -39,7 +39,7 @@ func staysUnordered(row *storage.Row, instances []Instance) (matched bool) {
 			if s.Group != row.Group || !transport.Match(s.Topic, row.Topic) {
 				continue
 			}
-			if s.Ordered {
+			if s.Ordered || s.DefaultOrder {
 				return false
 			}
 			matched = true

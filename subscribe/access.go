@@ -40,6 +40,6 @@ func (libraryAccess) Extend(extensions ...extension.Extension) Option {
 func (libraryAccess) TraitsOf(s Subscription) extension.Traits {
 	return extension.Traits{
 		Group: s.group, Topic: s.topic, Ordered: s.ordered, Sequential: s.order.sequential, BrokerRetry: s.retry != nil,
-		Saga: len(s.extensions) > 0, Fanout: s.groupSuffix() != "", Unordered: s.unordered,
+		Saga: len(s.extensions) > 0, Fanout: s.groupSuffix() != "", DefaultOrder: s.ordersByDefault(),
 	}
 }

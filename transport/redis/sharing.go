@@ -37,7 +37,7 @@ func (t *Transport) sharingRisks() (risks []string) {
 	for group := range t.sharing.ordered.Range {
 		if t.isShared(group) {
 			risks = append(risks, fmt.Sprintf(".NET CAP has read in the ordered group %s within the last hour; while it runs, both can handle a message, "+
-				"and in any order; stop CAP, or remove subscribe.Ordered", group))
+				"and in any order; stop CAP, or use subscribe.Unordered", group))
 		}
 	}
 	slices.Sort(risks)

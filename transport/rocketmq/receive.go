@@ -35,6 +35,7 @@ type member struct {
 
 // Receive implements transport.Transport. A broker that is down does not hold up the others.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	broker.KeepsKeys(src)
 	err := t.declare(ctx, src)
 	if err == nil {
 		id, release := t.receivers.Take(src.Group)

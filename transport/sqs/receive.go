@@ -54,6 +54,9 @@ type reader struct {
 
 // Receive implements transport.Transport.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	if !t.cfg.DotNetCAP { // a FIFO queue
+		broker.KeepsKeys(src)
+	}
 	q, err := t.queueOf(src)
 	if err == nil {
 		err = (&reader{Transport: t, src: src, queue: q}).run(ctx, deliver)

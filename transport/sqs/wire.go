@@ -83,10 +83,10 @@ func (t *Transport) encode(m *transport.Message) (content, error) {
 }
 
 // encodeHeaders makes attributes of up to limit headers, and one more of the rest. Those of a schedule,
-// of the cause and of a replay come last, so that they never displace one that a filter policy or another consumer reads.
+// of the cause, of a replay and of the publisher come last, so that they never displace one that a filter policy or another consumer reads.
 func encodeHeaders(headers map[string]string, limit int) map[string]string {
 	attributes, rest := map[string]string{}, maps.Clone(headers)
-	last := []string{transport.HeaderScheduledTime, transport.HeaderSchedule, transport.HeaderCauseID, transport.HeaderCauseGroup, wire.HeaderReplayFor}
+	last := []string{transport.HeaderScheduledTime, transport.HeaderSchedule, transport.HeaderCauseID, transport.HeaderCauseGroup, wire.HeaderReplayFor, wire.HeaderPublisher}
 	others := slices.DeleteFunc(slices.Sorted(maps.Keys(headers)), func(name string) bool { return slices.Contains(last, name) })
 	for _, name := range slices.Concat([]string{transport.HeaderID, transport.HeaderTopic}, others, last) {
 		if len(attributes) < limit && len(name) <= 256 && attributeName.MatchString(name) && !reservedName.MatchString(name) && isText(headers[name]) {

@@ -168,3 +168,10 @@ func (r *ReceiverIDs) Take(group string) (id string, release func()) {
 	}
 	return id, func() { r.free.Store(group, id) }
 }
+
+// KeepsKeys calls Source.KeepsKeys, if that is set.
+func KeepsKeys(src transport.Source) {
+	if src.KeepsKeys != nil {
+		src.KeepsKeys()
+	}
+}
