@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
-	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 
