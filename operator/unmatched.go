@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -25,7 +26,14 @@ func (o *Operator) refuseUnmatched(ctx context.Context, group Filter, failed []*
 		return err
 	}
 	for _, row := range failed {
-		if row.Position.Seq < last {
+		if row.Position.Seq >= last {
+			continue
+		}
+		keyless, err := o.staysKeyless(ctx, row, instances)
+		if err != nil {
+			return err
+		}
+		if !keyless {
 			refusals[row.ID] = overtakenBecause("no subscription had taken it, and a later message of its group may have its key")
 		}
 	}
@@ -33,13 +41,31 @@ func (o *Operator) refuseUnmatched(ctx context.Context, group Filter, failed []*
 }
 
 // staysUnordered reports whether running subscriptions match a row, and none of them has an order.
-func staysUnordered(row *storage.Row, instances []Instance) (matched bool) {
+func staysUnordered(row *storage.Row, instances []Instance) bool {
+	return allMatching(row, instances, func(s Subscription) bool { return !s.Ordered && !s.DefaultOrder })
+}
+
+// staysKeyless reports whether a row's message has no key, and running subscriptions would give it none.
+func (o *Operator) staysKeyless(ctx context.Context, row *storage.Row, instances []Instance) (bool, error) {
+	if !allMatching(row, instances, func(s Subscription) bool { return !s.Sequential }) {
+		return false, nil
+	}
+	l, err := o.store.List(ctx, Filter{Box: Received, IDs: []storage.ID{row.ID}}, storage.Page{Limit: 1, Content: true})
+	if err != nil || len(l.Rows) == 0 {
+		return false, err
+	}
+	headers, unreadable := wire.DecodeHeaders(l.Rows[0].Headers)
+	return unreadable == nil && headers[transport.HeaderKey] == "", nil
+}
+
+// allMatching reports whether running subscriptions match a row, and all of them meet a condition.
+func allMatching(row *storage.Row, instances []Instance, condition func(Subscription) bool) (matched bool) {
 	for _, in := range instances {
 		for _, s := range in.Subscriptions {
 			if s.Group != row.Group || !transport.Match(s.Topic, row.Topic) {
 				continue
 			}
-			if s.Ordered || s.DefaultOrder {
+			if !condition(s) {
 				return false
 			}
 			matched = true

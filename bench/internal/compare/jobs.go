@@ -24,8 +24,6 @@ import (
 const (
 	// jobConns is the size of the one pool that a variant's publishers and workers share.
 	jobConns = 20
-	// jobWorkers leaves a connection to each publisher, and four to the bus.
-	jobWorkers = jobConns - publishers - 4
 
 	insertReceipt = `INSERT INTO receipts (job) VALUES ($1)`
 )
@@ -49,8 +47,8 @@ func jobs(options) []scenario {
 		{"river on database/sql", n, riverJobsOnSQL},
 		{"river on pgx, completed afterwards", n, riverJobsOnPgx(completeAfterwards)},
 		{"gocap", n, ourJobsOnSQL},
-		{"gocap on pgx", n, ourJobsOnPgx(subscribe.Concurrency(jobWorkers))},
-		{"gocap on pgx, shared transaction", n, ourJobsOnPgx(subscribe.Concurrency(jobWorkers), subscribe.SharedTx(100))},
+		{"gocap on pgx", n, ourJobsOnPgx()},
+		{"gocap on pgx, shared transaction", n, ourJobsOnPgx(subscribe.SharedTx(100))},
 	}}}
 }
 
@@ -122,7 +120,7 @@ func ourJobsOnSQL(ctx context.Context, s *site) (func(context.Context) (measure,
 		_, err := tx.ExecContext(ctx, insertReceipt, j.Number)
 		return err
 	})
-	bus, t, err := s.startJobBus(ctx, store, subscribe.To(topic, handler, subscribe.Concurrency(jobWorkers)))
+	bus, t, err := s.startJobBus(ctx, store, subscribe.To(topic, handler))
 	if err != nil {
 		return nil, err
 	}

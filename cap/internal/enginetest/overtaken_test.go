@@ -38,13 +38,16 @@ func TestRetryOfAMessageThatNoSubscriptionHadTaken(t *testing.T) {
 	for name, c := range map[string]struct {
 		opts      []subscribe.Option
 		later     string
+		keyless   bool
 		wait      time.Duration
 		overtaken bool
 	}{
-		"the last in its order":          {opts: ordered},
-		"a later one in its order":       {opts: ordered, later: "new", overtaken: true},
-		"a later one without an order":   {later: "new"},
-		"its id may have been forgotten": {wait: 22 * time.Hour, overtaken: true},
+		"the last in its order":            {opts: ordered},
+		"a later one in its order":         {opts: ordered, later: "new", overtaken: true},
+		"a later one without an order":     {opts: []subscribe.Option{subscribe.Unordered()}, later: "new"},
+		"a later one in the default order": {later: "new", overtaken: true},
+		"it has no key":                    {later: "new", keyless: true},
+		"its id may have been forgotten":   {wait: 22 * time.Hour, overtaken: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -57,7 +60,11 @@ func TestRetryOfAMessageThatNoSubscriptionHadTaken(t *testing.T) {
 				r := publisher.Again(t, opts, other, subscribe.To("price", j.Handler, c.opts...)).Started(t)
 				testrig.Elapse(time.Minute)
 				testrig.MustDo(t, r.Stop(t.Context()))
-				publishPrice(t, publisher, "old")
+				if c.keyless {
+					testrig.MustDo(t, publisher.Publish(t.Context(), cap.NoTx, "price", "old"))
+				} else {
+					publishPrice(t, publisher, "old")
+				}
 				without := r.Again(t, opts, other).Started(t)
 				testrig.Elapse(3 * time.Hour)
 				testrig.MustDo(t, without.Stop(t.Context()))
@@ -81,7 +88,7 @@ func TestRetryAfterATrackerMayHaveForgottenItsKey(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, age := range []time.Duration{29 * day, 31 * day} {
 		synctest.Test(t, func(t *testing.T) {
-			r := testrig.Running(t, cap.Options{}, subscribe.To("price", refusingBad(testrig.NewJournal())))
+			r := testrig.Running(t, cap.Options{}, subscribe.To("price", refusingBad(testrig.NewJournal()), subscribe.Unordered()))
 			publishPrice(t, r, "bad")
 			testrig.MustDo(t, r.Stop(t.Context()))
 			testrig.Elapse(age)
