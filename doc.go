@@ -16,13 +16,11 @@
 //		"log"
 //		"os"
 //		"os/signal"
-//		"time"
 //
 //		"gorm.io/gorm"
 //
 //		"github.com/capbus/gocap/cap"
 //		"github.com/capbus/gocap/storage/sqlite"
-//		"github.com/capbus/gocap/subscribe"
 //		"github.com/capbus/gocap/transport/memqueue"
 //	)
 //
@@ -42,7 +40,7 @@
 //			log.Println("handled:", name)
 //			// The row is written exactly once: an error rolls it back and causes a retry.
 //			return db.WithContext(ctx).Create(&Listing{Title: name}).Error
-//		}, subscribe.Unordered(), subscribe.Timeout(10*time.Second))
+//		})
 //
 //		queue := memqueue.New(memqueue.Config{})
 //		bus, err := cap.New(cap.Options{Storage: store, Transport: queue, DefaultGroupName: "shop"})
@@ -64,8 +62,8 @@
 //		}
 //	}
 //
-// These messages are independent. If yours update the same row, publish them with cap.WithKey,
-// and replace Unordered with [github.com/capbus/gocap/subscribe.OrderedWith]. Test your handlers
+// Messages that you publish with the same cap.WithKey are handled one after another, and others in parallel.
+// [github.com/capbus/gocap/subscribe.OrderedWith] gives several handlers one order. Test your handlers
 // under repeats and overtaking with [github.com/capbus/gocap/cap/captest.Disturb].
 //
 // # Packages

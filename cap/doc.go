@@ -51,7 +51,7 @@
 //
 //	func startBus(ctx context.Context, store *gormstore.Store) (*cap.Bus, error) {
 //		billing := Billing{db: store.ContextDB()}
-//		cap.Subscribe("order.placed", billing.Charge, subscribe.Unordered(), subscribe.Timeout(30*time.Second))
+//		cap.Subscribe("order.placed", billing.Charge)
 //
 //		queue := memqueue.New(memqueue.Config{}) // or a broker, such as rabbitmq.New
 //		bus, err := cap.New(cap.Options{Storage: store, Transport: queue, DefaultGroupName: "shop"})
@@ -64,8 +64,8 @@
 // The store comes from [github.com/capbus/gocap/storage/postgres.Open], from its counterpart for another
 // database, or from [github.com/capbus/gocap/storage/gormstore.New] with your own *gorm.DB.
 //
-// Handlers run in parallel. If messages change the same row, publish them with [WithKey], and replace
-// [subscribe.Unordered] with [subscribe.OrderedWith]. Package [subscribe] has the other options.
+// A subscription handles a publisher's messages with the same key ([WithKey]) one after another, and others in
+// parallel. [subscribe.OrderedWith] gives several handlers one order. Package [subscribe] has the other options.
 //
 // # Testing
 //

@@ -69,7 +69,7 @@ func ExampleWithKey() {
 			}
 			handled <- change
 			return nil
-		}, subscribe.OrderedWith("accounts"))},
+		})},
 	})
 	if err != nil {
 		panic(err)

@@ -20,7 +20,7 @@ func ExampleWithTombstone() {
 		Subscriptions: []subscribe.Subscription{subscribe.To("customers", func(_ context.Context, m *cap.Message) error {
 			deleted <- cap.IsTombstone(m)
 			return nil
-		}, subscribe.Ordered())},
+		})},
 	})
 	if err != nil {
 		panic(err)

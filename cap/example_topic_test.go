@@ -23,7 +23,7 @@ func ExampleTopic() {
 		Subscriptions: []subscribe.Subscription{placed.To(func(_ context.Context, o Order) error {
 			handled <- o.ID
 			return nil
-		}, subscribe.Ordered())},
+		})},
 	})
 	if err != nil {
 		panic(err)

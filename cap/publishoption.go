@@ -164,7 +164,7 @@ func WithDueAt(t time.Time) PublishOption {
 
 // WithKey keeps messages with the same key in the order of their commits: if one
 // Publish begins after the commit of another has returned, in any process, its
-// message is sent later. Subscriptions with subscribe.Ordered also handle it later.
+// message is sent later. A subscription also handles it later, unless it is subscribe.Unordered.
 // Until a message is sent, or has failed permanently, later messages with its key wait,
 // whatever their topic is. Messages with other keys do not wait.
 //

@@ -5,7 +5,7 @@
 // [To] returns a subscription for the Subscriptions field of a bus's options.
 // [github.com/capbus/gocap/cap.Subscribe] takes the same arguments, and registers the subscription for the whole process.
 //
-// Decide three things for each subscription: its order, its timeout and its workers.
+// Most subscriptions need no option:
 //
 //	type Price struct {
 //		ProductID string `gorm:"primaryKey"`
@@ -19,11 +19,7 @@
 //			}
 //			return db.WithContext(ctx).Save(&price).Error
 //		}
-//		return subscribe.To("price.changed", save,
-//			subscribe.OrderedWith("products"), // messages with the same key run in sequence
-//			subscribe.Timeout(30*time.Second), // the handler's context ends after this time
-//			subscribe.Concurrency(8),          // up to eight keys are handled at once
-//		)
+//		return subscribe.To("price.changed", save)
 //	}
 //
 // This handler's write commits together with the message's success, so it takes effect exactly once; see
@@ -35,10 +31,12 @@
 //
 // # Order
 //
-//   - [OrderedWith] runs the messages of a key in sequence, across all subscriptions that give the same name.
-//     The publisher sets the key with [github.com/capbus/gocap/cap.WithKey].
+// A subscription handles a publisher's messages with the same key one after another, in the order of publishing.
+// Other messages run in parallel. The publisher sets the key with [github.com/capbus/gocap/cap.WithKey].
+//
+//   - [OrderedWith] gives one order to all subscriptions that pass the same name.
 //   - [Sequential] runs one message at a time, so it needs no keys.
-//   - [Unordered] declares that the messages are independent, so they run in parallel.
+//   - [Unordered] runs messages in parallel even if they have the same key.
 //
 // # Errors and retries
 //
@@ -52,7 +50,10 @@
 //
 // # Workers and limits
 //
-// [Concurrency] sets the workers in each instance. [RateLimit] and [GlobalConcurrency] apply to all instances together.
+// A group has 16 workers in each instance, fewer on a small pool, and at least one for each CPU. [Concurrency] changes
+// that for a subscription. [RateLimit] and [GlobalConcurrency] apply to all instances together.
+//
+// A handler is cancelled after 30 minutes, and each retry gets twice as long, unless you set [Timeout].
 //
 // # Other kinds of handlers
 //

@@ -20,7 +20,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/sqlite"
-	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -94,7 +93,7 @@ func run(name, address, database string) (err error) {
 			finish()
 		}
 		return nil
-	}, subscribe.Ordered())
+	})
 
 	bus, err := cap.New(cap.Options{Storage: store, Transport: tr, DefaultGroupName: "tracking"})
 	if err != nil {

@@ -6,7 +6,6 @@ package main
 import (
 	"context"
 	"log"
-	"time"
 
 	"go.uber.org/fx"
 	"gorm.io/gorm"
@@ -14,7 +13,6 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
-	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -64,11 +62,7 @@ func (c *Catalog) AddListing(ctx context.Context, p Product) error {
 }
 
 func subscribeCatalog(catalog *Catalog) {
-	cap.Subscribe("product.added", catalog.AddListing,
-		subscribe.OrderedWith("products"), // order: messages with the same key run in sequence
-		subscribe.Timeout(30*time.Second), // timeout: the handler's context ends after this time
-		subscribe.Concurrency(8),          // workers: up to eight keys are handled at once
-	)
+	cap.Subscribe("product.added", catalog.AddListing)
 }
 
 // addLampOnStart stands in for your HTTP server. Its *cap.Bus parameter makes fx start the bus first.

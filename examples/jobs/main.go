@@ -96,7 +96,6 @@ func startWorkers(ctx context.Context, store *gormstore.Store, render renderFunc
 		Transport:        memqueue.New(memqueue.Config{}),
 		Subscriptions:    Exporter{db: store.ContextDB(), render: render}.Subscriptions(),
 		DefaultGroupName: "jobs",
-		HandlerTimeout:   30 * time.Minute,
 		PollInterval:     100 * time.Millisecond, // how soon it finds the jobs of an API process
 	})
 	if err != nil {

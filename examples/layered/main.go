@@ -14,7 +14,6 @@ import (
 	"errors"
 	"flag"
 	"log"
-	"time"
 
 	"go.uber.org/fx"
 	"gorm.io/gorm"
@@ -57,7 +56,6 @@ func announce(ctx context.Context, t bank.Transfer) error {
 }
 
 func subscriptions(transfers *bank.Transfers) []subscribe.Subscription {
-	timeout := subscribe.Timeout(30 * time.Second)
 	return []subscribe.Subscription{
 		subscribe.To("transfer.requested", func(ctx context.Context, t bank.Transfer) error {
 			err := transfers.Make(ctx, t)
@@ -65,11 +63,11 @@ func subscriptions(transfers *bank.Transfers) []subscribe.Subscription {
 				return subscribe.Reject(err)
 			}
 			return err
-		}, timeout),
+		}),
 		subscribe.To("transfer.made", func(_ context.Context, t bank.Transfer) error {
 			log.Printf("moved %d cents from %s to %s", t.Cents, t.Payer, t.Payee)
 			return nil
-		}, timeout),
+		}),
 	}
 }
 

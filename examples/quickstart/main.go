@@ -64,7 +64,6 @@ func run(addr, file string, crash bool) (err error) {
 		Storage:          store,
 		Transport:        queue,
 		DefaultGroupName: "shop",
-		HandlerTimeout:   30 * time.Second,
 		// Short intervals keep the demonstration quick: a process that was killed is detected after 3
 		// s, and failed attempts follow each other once a second.
 		FallbackWindow:      3 * time.Second,

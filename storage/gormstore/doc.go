@@ -33,7 +33,7 @@
 //		write := func(ctx context.Context, sale Sale) error {
 //			return db.WithContext(ctx).Create(&Invoice{SaleID: sale.ID}).Error
 //		}
-//		return subscribe.To("sale.recorded", write, subscribe.Group("billing"), subscribe.Unordered())
+//		return subscribe.To("sale.recorded", write, subscribe.Group("billing"))
 //	}
 //
 // If the handler returns an error, its writes are rolled back and the message is retried. A statement without the
@@ -49,7 +49,7 @@
 //		pack := gormstore.Handle(func(_ context.Context, tx *gorm.DB, sale Sale) error {
 //			return tx.Create(&Parcel{SaleID: sale.ID}).Error
 //		})
-//		return subscribe.To("sale.recorded", pack, subscribe.Group("shipping"), subscribe.Unordered())
+//		return subscribe.To("sale.recorded", pack, subscribe.Group("shipping"))
 //	}
 //
 // # Making a store
@@ -63,7 +63,6 @@
 //			Storage:          store,
 //			Transport:        memqueue.New(memqueue.Config{}), // or a broker, such as rabbitmq.New
 //			DefaultGroupName: "shop",
-//			HandlerTimeout:   30 * time.Second,
 //			Subscriptions:    []subscribe.Subscription{writeInvoices(store), packParcels()},
 //		})
 //		return bus, store, err

@@ -8,7 +8,8 @@ type Pipelining int
 
 const (
 	// PipeliningDirect pipelines unless the connection leads to a pooler that gives its clients process ids of its
-	// own, as PgBouncer does. Pgpool-II and plain TCP proxies pass on the server's id, so they count as direct.
+	// own, as PgBouncer does. A plain TCP proxy passes on the server's id, so it counts as direct. Pgpool-II passes
+	// on the id of its last node, so it counts as direct unless that node is a standby.
 	PipeliningDirect Pipelining = iota
 
 	// PipeliningOff gives each statement a round trip of its own. Use it behind a proxy that gocap has not been

@@ -34,7 +34,7 @@ func writeInvoices(store *gormstore.Store) subscribe.Subscription {
 	write := func(ctx context.Context, sale Sale) error {
 		return db.WithContext(ctx).Create(&Invoice{SaleID: sale.ID}).Error
 	}
-	return subscribe.To("sale.recorded", write, subscribe.Group("billing"), subscribe.Unordered())
+	return subscribe.To("sale.recorded", write, subscribe.Group("billing"))
 }
 
 type Parcel struct{ SaleID string }
@@ -43,7 +43,7 @@ func packParcels() subscribe.Subscription {
 	pack := gormstore.Handle(func(_ context.Context, tx *gorm.DB, sale Sale) error {
 		return tx.Create(&Parcel{SaleID: sale.ID}).Error
 	})
-	return subscribe.To("sale.recorded", pack, subscribe.Group("shipping"), subscribe.Unordered())
+	return subscribe.To("sale.recorded", pack, subscribe.Group("shipping"))
 }
 
 func newBus(db *gorm.DB) (*cap.Bus, *gormstore.Store, error) {
@@ -52,7 +52,6 @@ func newBus(db *gorm.DB) (*cap.Bus, *gormstore.Store, error) {
 		Storage:          store,
 		Transport:        memqueue.New(memqueue.Config{}), // or a broker, such as rabbitmq.New
 		DefaultGroupName: "shop",
-		HandlerTimeout:   30 * time.Second,
 		Subscriptions:    []subscribe.Subscription{writeInvoices(store), packParcels()},
 	})
 	return bus, store, err

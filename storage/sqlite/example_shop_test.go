@@ -38,7 +38,7 @@ func (b Billing) Charge(ctx context.Context, order Order) error {
 
 func startBus(ctx context.Context, store *gormstore.Store) (*cap.Bus, error) {
 	billing := Billing{db: store.ContextDB()}
-	cap.Subscribe("order.placed", billing.Charge, subscribe.Unordered(), subscribe.Timeout(30*time.Second))
+	cap.Subscribe("order.placed", billing.Charge)
 
 	queue := memqueue.New(memqueue.Config{}) // or a broker, such as rabbitmq.New
 	bus, err := cap.New(cap.Options{Storage: store, Transport: queue, DefaultGroupName: "shop"})

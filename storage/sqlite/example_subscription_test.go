@@ -26,11 +26,7 @@ func savePrices(db *gorm.DB) subscribe.Subscription { // db is from ContextDB
 		}
 		return db.WithContext(ctx).Save(&price).Error
 	}
-	return subscribe.To("price.changed", save,
-		subscribe.OrderedWith("products"), // messages with the same key run in sequence
-		subscribe.Timeout(30*time.Second), // the handler's context ends after this time
-		subscribe.Concurrency(8),          // up to eight keys are handled at once
-	)
+	return subscribe.To("price.changed", save)
 }
 
 // The subscription from the overview of package subscribe. A product's prices are saved in the order of their commits.

@@ -17,7 +17,7 @@ type bank struct {
 
 func (b *bank) subscriptions() []subscribe.Subscription {
 	return []subscribe.Subscription{
-		subscribe.To("deposit.made", b.credit, subscribe.Ordered()),
+		subscribe.To("deposit.made", b.credit),
 		subscribe.To("deposit.credited", b.writeReceipt),
 	}
 }

@@ -18,7 +18,7 @@ func dao(ctx context.Context, table string) *gdb.Model { return g.DB().Model(tab
 
 func (b *bank) subscriptions() []subscribe.Subscription {
 	return []subscribe.Subscription{
-		subscribe.To("deposit.made", b.credit, subscribe.Ordered()),
+		subscribe.To("deposit.made", b.credit),
 		subscribe.To("deposit.credited", b.writeReceipt),
 	}
 }

@@ -8,5 +8,4 @@ database:
     type: gocap # Do not set link or maxOpen: the store has the connections.
 cap:
   default_group_name: bank
-  handler_timeout: 30s
   failed_retry_count: 10

@@ -20,7 +20,7 @@ type bank struct {
 
 func (b *bank) subscriptions() []subscribe.Subscription {
 	return []subscribe.Subscription{
-		subscribe.To("deposit.made", b.credit, subscribe.Ordered()),
+		subscribe.To("deposit.made", b.credit),
 		subscribe.To("deposit.credited", b.writeReceipt),
 	}
 }
@@ -66,7 +66,7 @@ func balance(ctx context.Context, conn sqlc.CachedConn, account string) (cents i
 	return cents, err
 }
 
-// add needs no row lock, because subscribe.Ordered handles the deposits of one account one at a time.
+// add needs no row lock, because the deposits of one account have the same key, and so run one at a time.
 func add(ctx context.Context, conn sqlc.CachedConn, d demo.Deposit) error {
 	cents, err := balance(ctx, conn, d.Account)
 	if err != nil {

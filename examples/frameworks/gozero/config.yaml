@@ -12,5 +12,4 @@ Database: bank.db # or a MySQL DSN, such as user:password@tcp(localhost:3306)/ba
 #   - Host: localhost:6379
 Cap:
   DefaultGroupName: bank
-  HandlerTimeout: 30s
   FailedRetryCount: 10

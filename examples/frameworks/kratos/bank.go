@@ -12,7 +12,7 @@ type bank struct{ Data }
 
 func (b *bank) subscriptions() []subscribe.Subscription {
 	return []subscribe.Subscription{
-		subscribe.To("deposit.made", b.credit, subscribe.Ordered()),
+		subscribe.To("deposit.made", b.credit),
 		subscribe.To("deposit.credited", b.writeReceipt),
 	}
 }
