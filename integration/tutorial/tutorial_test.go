@@ -109,7 +109,7 @@ func TestTutorialsOwnTest(t *testing.T) {
 	for name, c := range map[string]struct{ page, want string }{
 		"as printed": {page, "ok  \tcommand-line-arguments"},
 		"plain pool": {strings.ReplaceAll(page, "ContextDB()", "DB()"), failure},
-		"no order":   {strings.ReplaceAll(page, `, subscribe.OrderedWith("orders"), subscribe.HoldOnFailure()`, ""), failure},
+		"two orders": {strings.ReplaceAll(page, `OrderedWith("orders")`, "Ordered()"), failure},
 	} {
 		dir := t.TempDir()
 		saveSources(t, c.page, dir)
