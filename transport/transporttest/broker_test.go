@@ -55,6 +55,7 @@ type wrong struct {
 	parkTries    bool // what is parked comes again
 	notSingle    bool // an ordered source is as any other
 	lostAtEnd    bool // what a lost receiver had comes again, behind the rest
+	claimsKeys   bool // competing receivers call KeepsKeys
 	sick         bool
 }
 
@@ -63,6 +64,8 @@ type bqueue struct {
 	msgs     []*transport.Message
 	changed  chan struct{}  // closed and replaced at each change
 	failures map[string]int // by id
+	places   map[*transport.Message]int
+	puts     int
 	hanging  bool
 	single   bool
 	line     []*breceiver // in the order in which they came
@@ -167,6 +170,10 @@ func (b *broker) copy(m *transport.Message) *transport.Message {
 }
 
 func (q *bqueue) put(msgs ...*transport.Message) {
+	for _, m := range msgs {
+		q.puts++
+		q.places[m] = q.puts
+	}
 	q.msgs = append(q.msgs, msgs...)
 	close(q.changed)
 	q.changed = make(chan struct{})
@@ -187,7 +194,7 @@ func (b *broker) declare(src transport.Source) *bqueue {
 	defer b.mu.Unlock()
 	q := b.queues[src.Group]
 	if q == nil {
-		q = &bqueue{changed: make(chan struct{}), failures: map[string]int{}}
+		q = &bqueue{changed: make(chan struct{}), failures: map[string]int{}, places: map[*transport.Message]int{}}
 		b.queues[src.Group] = q
 	}
 	q.single = q.single || src.Ordered && !b.notSingle
@@ -202,6 +209,9 @@ func (b *broker) declare(src transport.Source) *bqueue {
 func (b *broker) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	cut := b.lifetime()
 	r := &breceiver{b: b, q: b.declare(src), ctx: ctx, window: src.Window, retry: src.Retry}
+	if b.claimsKeys && src.KeepsKeys != nil {
+		src.KeepsKeys()
+	}
 	r.join()
 	defer r.leave()
 	for {
@@ -299,6 +309,7 @@ func (r *breceiver) leave() {
 		return
 	}
 	r.q.msgs = append(back, r.q.msgs...)
+	slices.SortStableFunc(r.q.msgs, func(a, b *transport.Message) int { return r.q.places[a] - r.q.places[b] })
 	r.q.put()
 }
 

@@ -129,6 +129,7 @@ func cases() []testCase {
 		retryCases(),
 		orderedCases(),
 		partitionCases(),
+		firstKeyCases(),
 	} {
 		all = append(all, topic...)
 	}

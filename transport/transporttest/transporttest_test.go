@@ -91,6 +91,8 @@ func TestBrokenTransportsAreRejected(t *testing.T) {
 		{"declare does nothing", "a declared group misses nothing", "no delivery", wrong{noDeclare: true}},
 		{"an ordered source is as any other", "an ordered group delivers to one receiver", "no delivery|in place|second receiver", wrong{notSingle: true}},
 		{"what was lost comes last", "the next receiver goes on in order", "in place", wrong{lostAtEnd: true}},
+		{"competing receivers claim to keep keys", "a source that may be ordered keeps its order from the first key", "arrived before", wrong{claimsKeys: true}},
+		{"a returned key comes last", "a source that may be ordered keeps its order from the first key", "arrived before", wrong{lostAtEnd: true}},
 		{"wildcards as a regular expression", "wildcards", "pattern", wrong{matching: matchRegexp()}},
 		{"# is one word or more", "wildcards", "did not arrive", wrong{matching: matchSomeWords}},
 		{"topics without case", "topics without wildcards are literal", "should not", wrong{matching: matchFold}},
