@@ -210,6 +210,11 @@ func TestPulsarGroupBecomesOrdered(t *testing.T) {
 	wantHealthy(t, bus)
 }
 
+func TestPulsarLayoutOfCAPNotesTheLostOrder(t *testing.T) {
+	t.Parallel()
+	wantLostOrderNoted(t, newPulsarSpace(t).open(nil, pulsar.Config{DotNetCAP: true}))
+}
+
 // The client stands in for .NET CAP, with the layout of its source.
 func TestPulsarLayoutOfCAP(t *testing.T) {
 	t.Parallel()

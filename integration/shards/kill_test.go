@@ -145,8 +145,8 @@ func (c *cluster) verify(shards int) {
 		harness.WaitIdle(c.t, db)
 		extra := harness.Int(c.t, db, "SELECT count(*) FROM effects") - 2*customersPerShard*c.sent[shard]
 		misplaced := harness.Int(c.t, db, "SELECT count(*) FROM effects WHERE customer / ? <> ?", customersPerShard, shard)
-		reordered := harness.Int(c.t, db, `SELECT count(*) FROM (SELECT n, row_number() OVER (PARTITION BY customer ORDER BY seq) - 1 AS place
-			FROM effects WHERE grp = 'ordered') AS e WHERE n <> place`)
+		reordered := harness.Int(c.t, db, `SELECT count(*) FROM (SELECT n, row_number() OVER (PARTITION BY grp, customer ORDER BY seq) - 1 AS place
+			FROM effects) AS e WHERE n <> place`)
 		if extra != 0 || misplaced != 0 || reordered != 0 {
 			c.t.Fatalf("shard %d: %d extra, %d misplaced and %d reordered effects", shard, extra, misplaced, reordered)
 		}

@@ -199,7 +199,7 @@ func clearRabbitMQ(tb testing.TB, addr, version string) {
 	defer conn.Close() //nolint:errcheck // it is not used any more
 	ch, err := conn.Channel()
 	must(tb, err)
-	for _, queue := range []string{rawQueue(version), "books." + version, "told." + version, "turns." + version} {
+	for _, queue := range []string{rawQueue(version), "books." + version, "lines." + version, "told." + version, "turns." + version} {
 		_, err := ch.QueueDelete(queue, false, false, false)
 		must(tb, err)
 	}

@@ -48,7 +48,7 @@ func listenPulsar(tb testing.TB, addr, version string) *raw {
 	r := &raw{seen: map[string]int{}}
 	var reading sync.WaitGroup
 	tb.Cleanup(reading.Wait)
-	for _, topic := range []string{plain, late, taken, failing, turn, batched, chain, done, refused, partner, repaired} {
+	for _, topic := range []string{plain, late, taken, failing, turn, inLine, batched, chain, done, refused, partner, repaired} {
 		consumer, err := client.Subscribe(pulsargo.ConsumerOptions{Topic: "gocap--." + version + "." + topic, SubscriptionName: "raw", Type: pulsargo.Shared})
 		must(tb, err)
 		reading.Go(func() {

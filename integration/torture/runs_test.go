@@ -149,12 +149,13 @@ func (j *judging) lines() {
 	keys := map[string][]run{}
 	for about, runs := range j.runs {
 		words := strings.Fields(about)
-		if len(words) != 4 || words[0] != "turns" || words[1] != turn {
+		if len(words) != 4 || words[1] != turn && words[1] != inLine {
 			continue
 		}
-		p := j.placed[turn+" "+words[2]]
+		p := j.placed[words[1]+" "+words[2]]
+		key := words[1] + " " + p.K
 		for _, r := range runs {
-			keys[p.K] = append(keys[p.K], run{r, p.N})
+			keys[key] = append(keys[key], run{r, p.N})
 		}
 	}
 	for key, runs := range keys {

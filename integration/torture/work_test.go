@@ -22,6 +22,7 @@ const (
 	taken    = "t.taken"    // the same, unless it is cancelled before
 	failing  = "t.fails"    // a handler that fails as often as it is told
 	turn     = "t.turn"     // an effect, in the order of its key
+	inLine   = "t.line"     // the same, by a subscription without an order option
 	batched  = "t.batched"  // the same, by a batch handler
 	chain    = "t.chain"    // an effect, and a message done in the same transaction
 	done     = "t.done"     // an effect
@@ -89,6 +90,9 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 		topic, m.Key = turn, keys()[rng.IntN(len(keys()))]
 		if c.Broken == noKeys {
 			m.Key = keys()[0]
+		}
+		if c.Broken == "" && rng.IntN(2) == 0 {
+			topic = inLine
 		}
 		opts = append(opts, cap.WithKey(m.Key))
 	case lot < 7:
@@ -168,6 +172,7 @@ func (c *child) subscriptions() []subscribe.Subscription {
 		subscribe.To(done, c.noted(inTx(c.shop, c.effect)), books),
 		subscribe.To(turn, c.noted(inTx(c.shop, c.moody)), turns, subscribe.Ordered(), subscribe.Concurrency(2)),
 		subscribe.ToBatch(batched, inTx(c.shop, c.batch), turns, subscribe.Ordered(), subscribe.Batch(8, 200*time.Millisecond)),
+		subscribe.To(inLine, c.noted(inTx(c.shop, c.moody)), subscribe.Group("lines")),
 		subscribe.To(plain, c.noted(c.try), told),
 		subscribe.To(failing, c.noted(c.try), told, subscribe.Concurrency(1)),
 		subscribe.To(refused, c.noted(c.refuse), told),

@@ -10,8 +10,6 @@ import (
 	"github.com/capbus/gocap/integration/upgrade/service/format6"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/transport"
-	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
 // awaitReceived returns the inbox row of an event once it has the state.
@@ -106,9 +104,7 @@ func testAddedHandler(t *testing.T, d *deployment, firstProgram, secondProgram s
 // needElection gives the ordered group a queue without a single active consumer.
 func (d *deployment) needElection() {
 	d.t.Helper()
-	tr := rabbitmq.New(rabbitmq.Config{URL: d.cfg.Broker.Address})
-	must(d.t, tr.Declare(d.t.Context(), transport.Source{Group: "keyed." + d.cfg.Broker.Version}))
-	must(d.t, tr.Close())
+	d.declareWithoutOrder("keyed")
 	d.cfg.Order = format6.Sequential
 }
 

@@ -34,6 +34,8 @@ type Config struct {
 	Faulty   bool          // events fail as their names say, see faults.go
 	Lease    time.Duration // replaces the bus's short Lease, for a test in which none may expire
 
+	WithoutOrderOption bool // in the keyed group
+
 	// These need format 3.
 	Hold    bool // the ordered group holds keys
 	Gated   bool // the plain group's handlers wait for the command "open gate"
@@ -119,9 +121,13 @@ type Format1 struct{}
 
 // Subscriptions implements Features.
 func (Format1) Subscriptions(c Config, db Database) map[string][]subscribe.Subscription {
+	keyed := []subscribe.Option{subscribe.Group("keyed")}
+	if !c.WithoutOrderOption {
+		keyed = append(keyed, subscribe.Ordered())
+	}
 	return map[string][]subscribe.Subscription{
 		"plain": {subscribe.To("plain.*", c.Handler(db), subscribe.Group("plain"))},
-		"keyed": {subscribe.To("keyed", c.Handler(db), subscribe.Group("keyed"), subscribe.Ordered())},
+		"keyed": {subscribe.To("keyed", c.Handler(db), keyed...)},
 	}
 }
 

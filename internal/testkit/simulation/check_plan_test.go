@@ -166,11 +166,26 @@ type placedEffect struct {
 	place         int
 }
 
+// sharesOrderOption reports whether both messages were stored with the default order or both with Ordered,
+// and no instance that could handle them was Unordered.
+func (f *fleet) sharesOrderOption(first, second placedEffect) bool {
+	unordered := func(r *replica) bool { return r.program[second.pattern].unordered }
+	return f.storedOrdered(first) == f.storedOrdered(second) && !slices.ContainsFunc(f.since(first.update), unordered)
+}
+
+// storedOrdered reports whether the receiver of a message, or else a peer, had Ordered for the handler.
+func (f *fleet) storedOrdered(e placedEffect) bool {
+	if e.receiver.has(e.pattern) {
+		return e.receiver.program[e.pattern].ordered
+	}
+	return slices.ContainsFunc(f.since(e.update), func(r *replica) bool { return r.program[e.pattern].ordered })
+}
+
 // mustPrecede reports whether the manual promises the order of two effects, whose messages came in that order.
 func (f *fleet) mustPrecede(first, second placedEffect) bool {
 	shared := second.name == planOrder
 	switch {
-	case first.key != second.key && (!shared || !f.sequential), !shared && !second.receiver.program[second.pattern].ordered:
+	case first.key != second.key && (!shared || !f.sequential), !shared && !f.sharesOrderOption(first, second):
 		return false
 	case first.name == second.name:
 		return f.keepsName(first.update, first.pattern, first.name) && f.keepsName(second.update, second.pattern, second.name)

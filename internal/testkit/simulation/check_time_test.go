@@ -90,6 +90,23 @@ func (w *world) checkEndTime(s *subscription, rows []*storage.Row) {
 	}
 }
 
+// checkDefaultTimeout verifies the deadline of a call whose subscription has no Timeout. It doubles with each retry.
+func (h *handler) checkDefaultTimeout(ctx context.Context, c *call) {
+	if h.sub.timeout > 0 {
+		return
+	}
+	deadline, _ := ctx.Deadline()
+	left := time.Until(deadline)
+	fits := func(e *entry) bool {
+		limit := defaultTimeout << min(e.attempt-1, 10)
+		return limit-time.Minute < left && left <= limit
+	}
+	// The rows of a shared transaction have one limit.
+	if !slices.ContainsFunc(c.entries, fits) && (!h.sub.sharesTx() || left < defaultTimeout-time.Minute) {
+		h.locked(func() { h.violate(wrongTimeout, "%v has %v left in attempt %d", c, left, c.entries[0].attempt) })
+	}
+}
+
 // busyTime returns for how long at least one message of s was being handled, from a time on.
 func (w *world) busyTime(s *subscription, from time.Duration) (total time.Duration) {
 	for _, v := range w.visits[s] {
@@ -140,7 +157,7 @@ func (w *world) permitTime(s *subscription, from time.Duration) time.Duration {
 
 // neededBatches returns how many calls should have been enough for the messages of these calls.
 func (w *world) neededBatches(s *subscription, calls []*call) int {
-	if s.ordered || w.preventsSharing(s) {
+	if w.ordersKeys(s) || w.preventsSharing(s) {
 		return len(calls)
 	}
 	repeats, fresh, size := 0, 0, s.size

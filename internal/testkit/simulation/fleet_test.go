@@ -172,7 +172,7 @@ func (f *fleet) options(r *replica) cap.Options {
 	opts := cap.Options{
 		Storage: faultstore.Wrap(f.store, faultstore.Hooks{Accept: accept}), Transport: f.queue, Registry: &subscribe.Registry{},
 		Logger:           slog.New(slog.NewTextHandler(timelineWriter{f.report}, nil)).With(slog.Int("replica", r.number)),
-		DefaultGroupName: defaultGroup, Concurrency: 2, FailedRetryCount: 1000, FailedRetryInterval: 15 * time.Second,
+		DefaultGroupName: defaultGroup, Concurrency: f.workers, FailedRetryCount: 1000, FailedRetryInterval: 15 * time.Second,
 		UnhandledAfter: planUnhandledAfter, StallTimeout: planStallTimeout,
 	}
 	for _, pattern := range slices.Sorted(maps.Keys(r.program)) {
@@ -194,6 +194,8 @@ func (f *fleet) subscription(r *replica, pattern string) subscribe.Subscription 
 		opts = append(opts, subscribe.OrderedWith(planOrder))
 	case decl.ordered:
 		opts = append(opts, subscribe.Ordered())
+	case decl.unordered:
+		opts = append(opts, subscribe.Unordered())
 	}
 	if decl.latestOnly {
 		opts = append(opts, subscribe.LatestOnly())

@@ -84,6 +84,7 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 		return errKilled
 	}
 	defer h.endCall(c)
+	h.checkDefaultTimeout(ctx, c)
 	if err := h.write(ctx, c, infos); err != nil {
 		return err
 	}
@@ -95,7 +96,7 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 	}
 	failed, blocked := subscribe.BatchErrors{}, map[string]bool{}
 	for i, e := range c.entries {
-		if h.sub.ordered && blocked[h.sub.keyOf(e.msg)] {
+		if h.sub.keepsOrder() && blocked[h.sub.keyOf(e.msg)] {
 			continue // docs/batches.md requires this.
 		}
 		err := h.behave(ctx, e)

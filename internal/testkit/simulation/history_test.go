@@ -91,7 +91,7 @@ type delivery struct {
 	deliveryKey
 
 	index       int
-	predecessor *delivery // in the order of its key, if the subscription is ordered
+	predecessor *delivery // in the order of its key, if the subscription keeps one
 
 	rowIDs         []storage.ID // All but one were dropped as duplicates.
 	entries        []*entry
@@ -162,7 +162,7 @@ func newHistory(sc *scenario) history {
 			h.byID[m.id()] = m
 			for _, s := range sc.subscribersOf(m) {
 				d := &delivery{deliveryKey: deliveryKey{s, m}, index: len(h.deliveries), results: map[string]bool{}}
-				if s.ordered {
+				if s.keepsOrder() {
 					d.predecessor = h.deliveryTo(s, latest[m.key])
 				}
 				h.deliveries, h.byKey[d.deliveryKey] = append(h.deliveries, d), d

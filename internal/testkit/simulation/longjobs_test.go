@@ -37,7 +37,9 @@ func (sc *scenario) drawLongJobs(d dice) {
 	}})
 }
 
-func (sc *scenario) defaultWorkers() int { return cmp.Or(sc.workers, runtime.NumCPU()) }
+func (sc *scenario) defaultWorkers() int {
+	return cmp.Or(sc.workers, max(leastDefaultWorkers, runtime.NumCPU()))
+}
 
 // jobSubscriptions verifies that a quick message does not wait while any instance could run it. With
 // the default Concurrency, jobs also run beside the scenario's subscriptions, for which checkEndTime

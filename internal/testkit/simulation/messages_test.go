@@ -110,6 +110,9 @@ func (sc *scenario) drawMessages(d dice, s *subscription) {
 	if s.ordered {
 		keys = oneOf(d, 1, 3, 10)
 	}
+	if keys > 0 && s.keepsOrder() && s.rate > 0 { // A batch may have only one message.
+		total = min(total, s.rate*int(3*time.Minute/s.rateInterval))
+	}
 	if sc.maxInFlightBytes > 0 && !s.inSaga() {
 		padding = oneOf(d, 0, 2000)
 	}

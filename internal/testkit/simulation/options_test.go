@@ -88,7 +88,10 @@ func (sc *scenario) optionDraws(d dice) []optionDraw {
 			s.ordered = true
 			return subscribe.Ordered(), ""
 		}},
-		{"Unordered", 20, func(*subscription) (subscribe.Option, string) { return subscribe.Unordered(), "" }},
+		{"Unordered", 20, func(s *subscription) (subscribe.Option, string) {
+			s.unordered = true
+			return subscribe.Unordered(), ""
+		}},
 		{"HoldOnFailure", 40, func(s *subscription) (subscribe.Option, string) {
 			s.holds = true
 			return subscribe.HoldOnFailure(), ""

@@ -33,6 +33,7 @@ type declaration struct {
 	inOrder bool
 	faulty  bool // every attempt fails
 
+	unordered  bool // otherwise it has at least the default order
 	latestOnly bool
 }
 
@@ -70,6 +71,8 @@ func (p program) String() string {
 			text += " in the order"
 		} else if p[pattern].ordered {
 			text += " ordered"
+		} else if p[pattern].unordered {
+			text += " unordered"
 		}
 		if p[pattern].latestOnly {
 			text += " (latest only)"
@@ -96,12 +99,13 @@ type rollout struct {
 type plan struct {
 	seed                uint64
 	sequential, sharded bool
+	workers             int // Options.Concurrency
 	rollouts            []rollout
 }
 
 func (p *plan) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "  sequential: %t, sharded: %t\n", p.sequential, p.sharded)
+	fmt.Fprintf(&b, "  sequential: %t, sharded: %t, workers: %d\n", p.sequential, p.sharded, p.workers)
 	for _, r := range p.rollouts {
 		fmt.Fprintf(&b, "  on %d (surge: %t, pace %v, for %v, workers %v): %v\n", r.instances, r.surge, r.pace, r.stay, r.workers, r.program)
 	}
@@ -150,7 +154,27 @@ func drawPlan(seed uint64) *plan {
 	deploy(current, planInstances)
 	p.drawLatestOnly(d)
 	p.drawWorkersChanges(d)
+	p.drawOrderChanges(d)
+	p.workers = oneOf(d, 2, 2, 0)
 	return p
+}
+
+// drawOrderChanges adds Unordered or Ordered to handlers with the default order, and removes it, in any release.
+func (p *plan) drawOrderChanges(d dice) {
+	if !d.percent(40) {
+		return
+	}
+	for i, r := range p.rollouts {
+		next := maps.Clone(r.program)
+		for _, pattern := range slices.Sorted(maps.Keys(next)) {
+			if decl := next[pattern]; !decl.ordered && !decl.inOrder && d.percent(40) {
+				decl.unordered = d.percent(60)
+				decl.ordered = !decl.unordered
+				next[pattern] = decl
+			}
+		}
+		p.rollouts[i].program = next
+	}
 }
 
 // changed makes one change to each of up to three handlers. An added one is declared as in latest.

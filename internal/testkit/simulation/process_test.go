@@ -14,7 +14,7 @@ import (
 // release is the program that new processes run.
 type release struct {
 	without *subscription      // nil if it has all subscriptions
-	moved   *subscription      // It has OwnWorkers in addition, and Unordered if it has no order. It may be nil.
+	moved   *subscription      // It has OwnWorkers in addition, and Unordered if it orders no keys. It may be nil.
 	change  subscriptionChange // of the subscription named changingName
 
 	handlesAll *subscription // It lacks LatestOnly. It may be nil.
@@ -144,7 +144,7 @@ func (p *process) options() cap.Options {
 			sub := h.inRelease(p.release, p.buildMiddleware(s.middleware))
 			if s == p.release.moved {
 				ownWorkers()(&sub)
-				if !s.ordered {
+				if !p.ordersKeys(s) {
 					subscribe.Unordered()(&sub)
 				}
 			}

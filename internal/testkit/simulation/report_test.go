@@ -34,6 +34,7 @@ const (
 	lateTakeover    violationKind = "late takeover"
 	lateArrival     violationKind = "late arrival"
 	lateEnd         violationKind = "late end"
+	wrongTimeout    violationKind = "wrong default timeout"
 	stuck           violationKind = "stuck"
 	busyLoop        violationKind = "busy loop"
 	unbalancedSaga  violationKind = "unbalanced saga"

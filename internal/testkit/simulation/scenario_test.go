@@ -3,6 +3,7 @@ package simulation
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -15,6 +16,9 @@ const (
 	pollInterval     = time.Second
 	defaultGroup     = "main"
 	defaultAttempts  = 50
+
+	leastDefaultWorkers = 16
+	defaultTimeout      = 30 * time.Minute // of a first attempt
 )
 
 // scenario is everything that a seed decides. It does not change during a run.
@@ -96,13 +100,23 @@ type subscription struct {
 	partnerOutage                  period
 	attempts                       int
 	sharesOrder, sequential        bool
-	latestOnly                     bool
+	latestOnly, unordered          bool
 	ordered, holds, brokerRetry    bool
 }
 
 func (s *subscription) limited() bool  { return s.rate > 0 || s.globalConcurrency > 0 }
 func (s *subscription) sharesTx() bool { return s.size > 1 && s.kind != batchHandler }
 func (s *subscription) String() string { return s.group + "/" + s.name }
+
+// keepsOrder includes the default order. All messages of a scenario have one publisher.
+func (s *subscription) keepsOrder() bool {
+	return s.ordered || !s.unordered && !s.brokerRetry && !s.inSaga()
+}
+
+// ordersKeys reports whether s has asked for an order, or has the default order and gets a key.
+func (sc *scenario) ordersKeys(s *subscription) bool {
+	return s.ordered || s.keepsOrder() && slices.ContainsFunc(sc.messages, func(m *message) bool { return m.topic == s.topic && m.key != "" })
+}
 
 func (s *subscription) inSaga() bool {
 	return s.kind == sagaAction || s.kind == sagaCompensation || s.kind == sagaCoordinator
@@ -167,6 +181,9 @@ func drawScenario(seed uint64) *scenario {
 	sc.drawRepublication(d)
 	sc.drawLongStop(d)
 	sc.drawCatchUp(d)
+	if sc.workers == leastDefaultWorkers && d.percent(60) {
+		sc.workers = 0
+	}
 	return sc
 }
 
