@@ -70,6 +70,11 @@ func (f *firstKey) start(ordered bool) *receiver {
 	})
 	r.again = ordered // a broker may refuse it until the competing receiver has ended
 	r.inDeliver = func(_ context.Context, d *delivery) {
+		if !f.delayed.Swap(true) {
+			for range 20 { // later messages have time to overtake it
+				f.e.pause()
+			}
+		}
 		if ending.Load() || !ordered && !keepsKeys.Load() {
 			ending.Store(true)
 			r.stopf()
@@ -93,11 +98,6 @@ func (f *firstKey) elect(ctx context.Context, _ string, receive func(context.Con
 
 // store allows duplicates, which the inbox removes, but no gap.
 func (f *firstKey) store(d *delivery) {
-	if !f.delayed.Swap(true) {
-		for range 20 { // the other receiver has time to overtake
-			f.e.pause()
-		}
-	}
 	f.mu.Lock()
 	key := d.msg.Headers[transport.HeaderKey]
 	if n, _ := strconv.Atoi(string(d.msg.Body)); n > f.next[key] {
