@@ -118,7 +118,7 @@ func TestItemsThatAreForwardedToAGroupWithoutAnInbox(t *testing.T) {
 	parked := make(chan string, 10)
 	once := subscribe.With(idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.MessageID))
 	harness.StartBus(t, newStore(), nil, r.Options,
-		harness.WithSubscriptions(harness.Subscribe("order.placed", seen.Handle, once, subscribe.BrokerRetry(time.Second), subscribe.Concurrency(1))),
+		harness.WithSubscriptions(harness.Subscribe("order.placed", seen.Handle, once, subscribe.BrokerRetry(1, time.Second), subscribe.Concurrency(1))),
 		func(o *cap.Options) {
 			o.FailedThresholdCallback = func(_ context.Context, f cap.FailedInfo) { parked <- string(f.Message.Body) }
 		})

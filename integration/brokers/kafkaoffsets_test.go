@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 )
 
@@ -160,8 +161,9 @@ func TestKafkaPositionOutlastsARunUnderAnotherConsumerGroup(t *testing.T) {
 	mistyped := s.cfg
 	mistyped.Groups = map[string]string{"g.v1": s.group() + "x"}
 	tr := closing(t, kafka.New(mistyped))
-	if own := closing(t, kafka.New(s.cfg)); tr.Locate("g.v1") == own.Locate("g.v1") {
-		t.Errorf("both consumer groups are located at %q", tr.Locate("g.v1"))
+	place := tr.(transport.Locator).Locate("g.v1")
+	if own := closing(t, kafka.New(s.cfg)); place == own.(transport.Locator).Locate("g.v1") {
+		t.Errorf("both consumer groups are located at %q", place)
 	}
 	bus := harness.NewBus(t, s.store, tr, harness.WithSubscriptions(harness.Subscribe("order.placed", s.seen.Handle)))
 	if err := bus.Start(t.Context()); err == nil {
