@@ -54,9 +54,11 @@ func testDefaultOrderRollout(t *testing.T, d *deployment, oldProgram, newProgram
 	d.cfg.WithoutOrderOption = true
 	traffic := &keyedTraffic{d: d}
 	old := start(t, oldProgram, "old", d.cfg)
+	old.do("publish", traffic.add(service.Event{Name: "without a key"}, false)) // both groups exist once it is handled
 	traffic.publish(false, old)
 	faulty := d.cfg
 	faulty.Faulty = true
+	faulty.SoundBroker = true
 	first := start(t, newProgram, "first", faulty)
 	traffic.publish(false, old, first)
 	old.stop()

@@ -35,6 +35,7 @@ type Config struct {
 	Lease    time.Duration // replaces the bus's short Lease, for a test in which none may expire
 
 	WithoutOrderOption bool // in the keyed group
+	SoundBroker        bool // Faulty affects only the handlers
 
 	// These need format 3.
 	Hold    bool // the ordered group holds keys
@@ -170,7 +171,7 @@ func Run(ctx context.Context, features Features) (err error) {
 		opts.Subscriptions = append(opts.Subscriptions, groups[group]...)
 	}
 	features.Configure(s.Config, &opts)
-	if s.Faulty {
+	if s.Faulty && !s.SoundBroker {
 		opts.Transport = faultyQueue{tr, tr.(transport.Declarer)}
 	}
 	if s.bus, err = cap.New(opts); err != nil {
