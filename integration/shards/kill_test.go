@@ -49,7 +49,8 @@ func instance() {
 		store, err := harness.Open("postgres", dsn, 6)
 		harness.Check(err)
 		if i == 0 {
-			cfg.Options = harness.Options(store, nil, rabbit.Options, harness.WithSubscriptions(record("plain"), record("ordered", subscribe.Ordered())))
+			cfg.Options = harness.Options(store, nil, rabbit.Options, harness.WithSubscriptions(
+				record("plain"), record("unordered", subscribe.Unordered()), record("ordered", subscribe.Ordered())))
 		} else {
 			cfg.Shards[strconv.Itoa(i-1)] = store
 		}
@@ -140,13 +141,13 @@ func (c *cluster) awaitHome(condition string) {
 func (c *cluster) verify(shards int) {
 	c.t.Helper()
 	for shard, db := range c.dbs[1 : 1+shards] {
-		c.await(shard, "plain", "ordered")
+		c.await(shard, "plain", "unordered", "ordered")
 		harness.WaitIdle(c.t, c.dbs[0])
 		harness.WaitIdle(c.t, db)
-		extra := harness.Int(c.t, db, "SELECT count(*) FROM effects") - 2*customersPerShard*c.sent[shard]
+		extra := harness.Int(c.t, db, "SELECT count(*) FROM effects") - 3*customersPerShard*c.sent[shard]
 		misplaced := harness.Int(c.t, db, "SELECT count(*) FROM effects WHERE customer / ? <> ?", customersPerShard, shard)
 		reordered := harness.Int(c.t, db, `SELECT count(*) FROM (SELECT n, row_number() OVER (PARTITION BY grp, customer ORDER BY seq) - 1 AS place
-			FROM effects) AS e WHERE n <> place`)
+			FROM effects WHERE grp <> 'unordered') AS e WHERE n <> place`)
 		if extra != 0 || misplaced != 0 || reordered != 0 {
 			c.t.Fatalf("shard %d: %d extra, %d misplaced and %d reordered effects", shard, extra, misplaced, reordered)
 		}
@@ -170,7 +171,7 @@ func TestOneEffectThroughKillsAnOutageAndANewShard(t *testing.T) {
 	c.awaitHome("expires_at IS NULL")
 	c.replace(0, 2) // it starts without the shard
 	c.send(2)
-	c.await(0, "plain")
+	c.await(0, "unordered") // a group that keeps the order of its keys may wait for the other shard
 	c.link.Open()
 	c.send(2)
 	c.replace(1, 2)
