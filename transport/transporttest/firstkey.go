@@ -41,7 +41,8 @@ func checkFirstKey(e *env) {
 		receivers[i] = f.start(false)
 		receivers[i].sync()
 	}
-	sending, sent := f.sendRound(0, keys), 1
+	sending := f.sendRound(0, keys)
+	sent := 1
 	for overdue := e.after(); f.count() < keys*rounds; e.pause() {
 		select {
 		case <-overdue:
