@@ -240,7 +240,7 @@ func TestPoolKeepsAutocommitHoweverATransactionEnds(t *testing.T) {
 				return end(tx.(*gorm.DB), cancel)
 			})
 			cancel()
-			s.wantAutocommit(name, pool, pool.Stats().OpenConnections)
+			s.wantAutocommit(name, pool, pool.Stats().Idle)
 			if name != "a commit" {
 				s.expect(name, "")
 				continue

@@ -53,6 +53,14 @@ func (t *Transport) noteOrderRisks(src transport.Source, parts []part) {
 	}
 }
 
+// noteUnorderedKey remembers that an auto-delete queue without a single active consumer has delivered a key.
+func (r *receiver) noteUnorderedKey(m *transport.Message) {
+	if r.t.cfg.AMQP.Queue.AutoDelete && r.src.MayOrder && !r.src.Ordered && m.Headers[transport.HeaderKey] != "" {
+		r.t.shared.orderRisks.Store(fmt.Sprintf("group %s gets messages with keys in an auto-delete queue, which keeps their order only with one receiver; "+
+			"use a queue without AutoDelete, or add subscribe.Unordered", r.src.Group), nil)
+	}
+}
+
 // noteWatermillQueues remembers the queues from which Watermill would read the topics of a group.
 func (t *Transport) noteWatermillQueues(src transport.Source) {
 	name := t.given.AMQP.Queue.GenerateName

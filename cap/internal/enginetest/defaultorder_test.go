@@ -169,6 +169,7 @@ func TestGroupGetsASingleReceiverFromItsFirstKey(t *testing.T) {
 			return base.Again(t, cap.Options{Transport: queue, ConsumerCount: 2}, subscribe.To("t", j.Handler)).Started(t)
 		}
 		r := start()
+		testrig.Elapse(time.Second) // the wrapper declares no queue before it receives
 		testrig.PublishNumbers(t, r, "t", 10, 0)
 		testrig.Elapse(time.Second)
 		if n := queue.ordered.Load(); n != 0 || len(j.All()) != 10 {
