@@ -212,7 +212,7 @@ func TestRedisSenderNeedsInfo(t *testing.T) {
 	wantRefusal(t, redis.New(redis.Config{URL: "redis://" + runRedis(t, "port", `rename-command INFO ""`)}), "INFO")
 
 	// The server may have been down at Start.
-	if err := redisSend(t, closing(t, redisAs(t, addr, blind, redis.Config{})), "waiting"); !errors.Is(err, transport.ErrUnavailable) {
+	if err := redisSend(t, closing(t, redisAs(t, addr, blind, redis.Config{})), "waiting"); !errors.Is(err, transport.ErrBusy) {
 		t.Errorf("Send returned %v", err)
 	}
 	_, seen := listen(t, closing(t, redisAs(t, addr, redisConsumerACL, redis.Config{})), "order.placed")

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/internal/message/wire"
-	"github.com/capbus/gocap/storage"
 )
 
 func TestScopedKeysAreAStoredFormat(t *testing.T) {
@@ -25,10 +24,11 @@ func TestScopedKeysAreAStoredFormat(t *testing.T) {
 
 func TestLongScopedKeysFitAndStayDistinct(t *testing.T) {
 	t.Parallel()
+	const maxKeyBytes = 255
 	seen := map[string]bool{}
 	for length := 200; length <= 300; length++ {
 		stored := wire.ScopedKey(strings.Repeat("k", length), "p", "")
-		if len(stored) > storage.MaxKeyBytes || seen[stored] {
+		if len(stored) > maxKeyBytes || seen[stored] {
 			t.Errorf("a key of %d bytes is stored as %q", length, stored)
 		}
 		seen[stored] = true
