@@ -50,6 +50,9 @@ func simulate(ctx context.Context, sc *scenario, r *report) {
 		w.expectNoError("create the operator", err)
 		return
 	}
+	// Instances that start together on an empty database elect the one that stores this id, which can outlast startTime.
+	err = w.store.PutEntry(ctx, storage.Entry{Kind: "publisher", Name: "SIMULATEDOUTBOX2", Value: []byte("{}")}, 0)
+	w.expectNoError("store the id of the outbox", err)
 	for i := range sc.instances {
 		w.running.Go(func() { w.supervise(ctx, i) })
 	}
