@@ -38,7 +38,7 @@ func startShop(t *testing.T) *shop {
 			time.Sleep(50 * time.Millisecond)
 		}
 		return ctx.Err()
-	}, subscribe.Group("status"), subscribe.Timeout(time.Hour)))
+	}, subscribe.Group("status"), subscribe.Unordered(), subscribe.Timeout(time.Hour)))
 	start("billing", "mariadb", subscribe.To("order.placed", func(ctx context.Context, o order) error {
 		return cap.Publish(ctx, nil, "order.paid", o, cap.WithKey("account-7"))
 	}, subscribe.Group("payments"), subscribe.Concurrency(1)), subscribe.To("order.paid", func(_ context.Context, o order) error {
@@ -56,7 +56,7 @@ func startShop(t *testing.T) *shop {
 			return subscribe.RetryAfter(time.Hour, fmt.Errorf("print the label of order %d: the carrier replied with status 503", o.ID))
 		}
 		return cap.Publish(ctx, nil, "parcel.sent", o)
-	}, subscribe.Group("labels")))
+	}, subscribe.Group("labels"), subscribe.Unordered()))
 	start("mail", "sqlite", subscribe.To("order.placed", func(_ context.Context, o order) error {
 		if o.ID < 293 && !s.fixed.Load() {
 			return subscribe.Reject(errors.New("the mail server refused the login"))
