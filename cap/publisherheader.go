@@ -4,7 +4,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/capbus/gocap/internal/consumer/publisherid"
+	"github.com/capbus/gocap/internal/engine/publisherid"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/transport"
 )

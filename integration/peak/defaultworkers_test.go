@@ -58,6 +58,29 @@ func TestDefaultWorkersThatNeedTwoConnectionsDoNotDeadlock(t *testing.T) {
 	})
 }
 
+func TestGroupsDivideThePoolAmongTheirDefaultWorkers(t *testing.T) {
+	t.Parallel()
+	const size, groups = 20, 3
+	s := newService(t, harness.OpenStore(t, "postgres", harness.NewPostgres(t), size))
+	s.start(s.record, 1, func(o *cap.Options) {
+		o.Subscriptions = []subscribe.Subscription{
+			subscribe.To("a", s.record, subscribe.Group("first")), subscribe.To("b", s.record, subscribe.Group("first")),
+			subscribe.To("c", s.record, subscribe.Group("first"), subscribe.OwnWorkers()), subscribe.To("d", s.record, subscribe.Group("second")),
+		}
+	})
+	op, err := s.bus.Operator()
+	harness.Must(t, err)
+	instances, err := op.Instances(t.Context())
+	if err != nil || len(instances) != 1 || len(instances[0].Subscriptions) != 4 {
+		t.Fatalf("the instances are %+v, with the error %v", instances, err)
+	}
+	for _, sub := range instances[0].Subscriptions {
+		if want := max(runtime.NumCPU(), (size-4)/groups); sub.Concurrency != want {
+			t.Errorf("%s has %d workers, want %d", sub.Name, sub.Concurrency, want)
+		}
+	}
+}
+
 func TestTimedRequestsKeepTheirRateBesideABacklogOfDefaultWorkers(t *testing.T) { //nolint:paralleltest // it measures real time
 	testenv.Timed(t)
 	eachPoolSize(t, func(s *service, size int) {
