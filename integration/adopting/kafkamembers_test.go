@@ -130,7 +130,6 @@ func TestWarningsOfAJoinedKafkaGroup(t *testing.T) {
 	bus, j := harness.Listen(t, joinKafkaGroup(t, name), name)
 	j.Wait(t, 7)
 	harness.WantNote(t, bus, "handles 7 old records")
-	harness.WantNote(t, bus, "gets records with keys")
 	harness.Stop(t, bus)
 
 	for kind, option := range map[string]subscribe.Option{"ordered": subscribe.Ordered(), "unordered": subscribe.Unordered()} {

@@ -36,7 +36,7 @@ type scenario struct {
 
 func scenarios() map[string]scenario {
 	return map[string]scenario{
-		"no order":       {noOrder, []string{`message 1 of topic "price" (handler "price", group "test") is handled after`, "subscribe.Ordered."}},
+		"no order":       {noOrder, []string{`message 1 of topic "price" (handler "price", group "test") is handled after`, "leave out subscribe.Unordered."}},
 		"separate order": {separateOrders, []string{`topic "created"`, "subscribe.OrderedWith"}},
 		"external call":  {externalCall, []string{`runs twice for message 1 of topic "pay"`, "idempotency key"}},
 		"publish":        {publishInBatch, []string{"runs twice", "cap.NoTx"}},
@@ -137,7 +137,7 @@ func lastWins(t *testing.T, first, second string, order subscribe.Option) {
 
 func noOrder(t *testing.T, correct bool) {
 	t.Helper()
-	lastWins(t, "price", "price", either(correct, subscribe.Ordered(), subscribe.Concurrency(1)))
+	lastWins(t, "price", "price", either(correct, subscribe.Concurrency(1), subscribe.Unordered()))
 }
 
 func separateOrders(t *testing.T, correct bool) {
