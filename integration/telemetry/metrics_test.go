@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -31,14 +32,21 @@ func TestPanicHasItsOwnErrorType(t *testing.T) {
 	})
 }
 
+type withRiskyDefault struct{ storage.Storage }
+
+func (withRiskyDefault) Risks() []storage.Risk {
+	return []storage.Risk{{Kind: storage.RiskDefault, Text: "the pool has no limit"}}
+}
+
 func TestSettingsAreNotCountedAsWarnings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := start(t, options(subscribe.To("t", func(context.Context, int) error { return nil })), capotel.Config{})
-		must(t, s.Publish(t.Context(), cap.NoTx, "t", 1, cap.WithKey("k")))
+		opts := options()
+		opts.Storage = withRiskyDefault{opts.Storage}
+		s := start(t, opts, capotel.Config{})
 		time.Sleep(time.Minute)
 		if len(s.Health(t.Context()).Settings) == 0 {
-			t.Error("keys without an order are not listed")
+			t.Error("the setting is not listed")
 		}
 		s.wantMetrics(t, map[string]float64{`gocap_notes`: 0})
 	})
