@@ -34,6 +34,8 @@ func TestPanicHasItsOwnErrorType(t *testing.T) {
 
 type withRiskyDefault struct{ storage.Storage }
 
+func (w withRiskyDefault) Unwrap() storage.Storage { return w.Storage }
+
 func (withRiskyDefault) Risks() []storage.Risk {
 	return []storage.Risk{{Kind: storage.RiskDefault, Text: "the pool has no limit"}}
 }
