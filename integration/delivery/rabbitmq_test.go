@@ -138,7 +138,7 @@ func TestGroupGetsMessagesFromItsFirstStartOn(t *testing.T) {
 }
 
 // TestSlowInstanceLeavesTheQueueToOthers: an instance whose handlers are slow fills its inbox up to
-// MaxInboxBacklog, and leaves the rest in the queue to others.
+// MaxInboxBacklog, and leaves the rest in the queue to others. These have another database, so they need competing receivers.
 func TestSlowInstanceLeavesTheQueueToOthers(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -158,7 +158,7 @@ func TestSlowInstanceLeavesTheQueueToOthers(t *testing.T) {
 			return nil
 		}
 	}
-	one := harness.StartBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&a))),
+	one := harness.StartBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&a), subscribe.Unordered())),
 		func(o *cap.Options) { o.MaxInboxBacklog = 500 })
 	harness.PublishRange(t, one, "t", 0, all)
 	testwait.Eventually(t, "all are in the queue or taken", func() bool {
@@ -177,7 +177,7 @@ func TestSlowInstanceLeavesTheQueueToOthers(t *testing.T) {
 		t.Errorf("%d of %d messages were taken by an instance that does not handle any", last, all)
 	}
 	other := harness.NewStore(t, "mariadb")
-	harness.StartBus(t, other, nil, r.Clone(t).Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&b))))
+	harness.StartBus(t, other, nil, r.Clone(t).Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&b), subscribe.Unordered())))
 	testwait.Eventually(t, "the other takes some", func() bool { return harness.Int(t, other.DB(), "SELECT count(*) FROM cap_received") > all/10 })
 	close(hold)
 	handled := func() int { return int(a.Load() + b.Load()) }
