@@ -32,7 +32,7 @@ func TestRedisStartRefusesServerThatLosesMessages(t *testing.T) {
 		"evicting":             {evictingRedis, "noeviction"},
 		"stock without CONFIG": {stockRedis + "\nrename-command CONFIG \"\"", "Config.AllowLoss"},
 		"without CONFIG":       {`rename-command CONFIG ""`, ""},
-		"without INFO":         {`rename-command INFO ""`, ""},
+		"without INFO":         {`rename-command INFO ""`, "without INFO"},
 		"without WAIT":         {`rename-command WAIT ""`, ""},
 		"no memory limit":      {"maxmemory-policy allkeys-lru", ""},
 		"volatile policy":      {"maxmemory 1gb\nmaxmemory-policy volatile-lru", ""},
