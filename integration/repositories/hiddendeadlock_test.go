@@ -258,7 +258,7 @@ func (s *site) wantAutocommit(name string, pool *sql.DB, n int) {
 	}
 	conn, err := pool.Conn(s.Context())
 	harness.Must(s.T, err)
-	defer conn.Close()
+	defer func() { harness.Must(s.T, conn.Close()) }()
 	var on bool
 	harness.Must(s.T, conn.QueryRowContext(s.Context(), "SELECT @@autocommit").Scan(&on))
 	if !on {

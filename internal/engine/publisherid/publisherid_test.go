@@ -44,8 +44,9 @@ func TestInstancesThatStartTogetherGetOneID(t *testing.T) {
 			var starting sync.WaitGroup
 			for i := range ids {
 				starting.Go(func() {
+					random := rand.New(rand.NewPCG(seed, uint64(i))) //nolint:gosec // the delays must repeat with the seed
 					var err error
-					if ids[i], err = publisherid.Load(t.Context(), distant{store, rand.New(rand.NewPCG(seed, uint64(i)))}); err != nil {
+					if ids[i], err = publisherid.Load(t.Context(), distant{store, random}); err != nil {
 						t.Errorf("seed %d: %v", seed, err)
 					}
 				})
