@@ -102,9 +102,6 @@ func TestSharedCommitWithATrackerHasEachEffectOnce(t *testing.T) {
 			t.Helper()
 			return subscribe.To("entry", gormstore.Handle(book), subscribe.SharedTx(12), onceInTable(t, store, inInbox))
 		},
-		"SharedTx, keys elsewhere": func(*testing.T, *gormstore.Store) subscribe.Subscription {
-			return subscribe.To("entry", gormstore.Handle(book), subscribe.SharedTx(12), onceBy(memtracker.New(memtracker.Config{})))
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -116,6 +113,24 @@ func TestSharedCommitWithATrackerHasEachEffectOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Such a tracker would keep its keys if the shared commit failed.
+func TestSharedCommitIsRefusedBehindATrackerWithKeysElsewhere(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
+		store := smallLedger(t, kind)
+		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(
+			subscribe.To("entry", gormstore.Handle(book), subscribe.SharedTx(12), onceBy(memtracker.New(memtracker.Config{})))))
+		harness.PublishRange(t, bus, "entry", 0, 10)
+		waitReceived(t, store, 10)
+		refused := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received WHERE status <> 2 AND last_error LIKE '%Config.Tx%'")
+		if entries := harness.Int(t, store.DB(), "SELECT count(*) FROM entries"); refused != 10 || entries != 0 {
+			t.Errorf("%d messages are refused, and %d have had an effect", refused, entries)
+		}
+	})
 }
 
 // Without Config.Tx, each key has a transaction, and so a connection, until the handler returns.

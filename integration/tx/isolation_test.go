@@ -133,7 +133,7 @@ func counting(conflicts *harness.Journal) subscribe.Subscription {
 			return err
 		}
 		return tx.Exec("INSERT INTO effects VALUES (?)", o.ID).Error
-	}))
+	}), subscribe.Name("counting"))
 }
 
 // placeAgain places an order, again when the application's own transaction was
