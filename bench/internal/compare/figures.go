@@ -25,8 +25,8 @@ func readmeFigures(o options) []scenario {
 	latency.most = 1
 	eightWriters := slices.DeleteFunc(publishPostgres(o), func(sc scenario) bool { return sc.workers != 8 })
 	return []scenario{
-		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap"),
-		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap"),
+		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap", "gocap, 32 workers"),
+		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap", "gocap, 32 workers"),
 		readmeService(o)[0].sized(2500),
 		oneRow(o)[0],
 		jobs(o)[0],
