@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/sqltest"
+	"github.com/capbus/gocap/storage/mysql"
 )
 
 // blocked is a transaction that has published a message, and a second one that
@@ -115,7 +116,7 @@ func TestPublishUsesCachedServerSettingsIfTransactionCannotBeQueried(t *testing.
 	t.Parallel()
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
-	s := open(t, dsn(t, database))
+	s := open(t, dsn(t, database), func(c *mysql.Config) { c.AllowLoss = true }) // or the first Append would ask for the durability
 	pool := sqltest.Pool(t, s)
 	large := sqltest.Outgoing(0)
 	large.Body = make([]byte, 3<<20)
