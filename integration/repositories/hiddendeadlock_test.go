@@ -51,21 +51,26 @@ func newOpaqueSite(t *testing.T) *site {
 	return s
 }
 
-// eachHidingSite runs a test on started sites where the insert of item 2 or 4 locks a row within DO.
+// addHidingTriggers makes the insert of item 2 or 4 lock a row within DO.
+func (s *site) addHidingTriggers() {
+	if !harness.Mentions(harness.Strings(s.T, s.gorm, "SELECT version()"), "MariaDB") {
+		s.Skip("only MariaDB hides a deadlock")
+	}
+	for _, statement := range []string{
+		"CREATE TABLE stock (id int PRIMARY KEY, n int) SELECT seq AS id, 0 AS n FROM seq_1_to_200",
+		"CREATE FUNCTION reserve() RETURNS INT DETERMINISTIC BEGIN UPDATE stock SET n = n + 1 WHERE id = 2; RETURN 1; END",
+		"CREATE TRIGGER reserves AFTER INSERT ON items FOR EACH ROW IF NEW.n = 2 THEN DO reserve(); END IF",
+		"CREATE TRIGGER reserves_first BEFORE INSERT ON items FOR EACH ROW IF NEW.n = 4 THEN DO reserve(); END IF",
+	} {
+		harness.Must(s.T, s.gorm.Exec(statement).Error)
+	}
+}
+
+// eachHidingSite runs a test on started sites with those triggers.
 func eachHidingSite(t *testing.T, test func(s *site)) {
 	t.Helper()
 	prepared := func(s *site) {
-		if !harness.Mentions(harness.Strings(s.T, s.gorm, "SELECT version()"), "MariaDB") {
-			s.Skip("only MariaDB hides a deadlock")
-		}
-		for _, statement := range []string{
-			"CREATE TABLE stock (id int PRIMARY KEY, n int) SELECT seq AS id, 0 AS n FROM seq_1_to_200",
-			"CREATE FUNCTION reserve() RETURNS INT DETERMINISTIC BEGIN UPDATE stock SET n = n + 1 WHERE id = 2; RETURN 1; END",
-			"CREATE TRIGGER reserves AFTER INSERT ON items FOR EACH ROW IF NEW.n = 2 THEN DO reserve(); END IF",
-			"CREATE TRIGGER reserves_first BEFORE INSERT ON items FOR EACH ROW IF NEW.n = 4 THEN DO reserve(); END IF",
-		} {
-			harness.Must(s.T, s.gorm.Exec(statement).Error)
-		}
+		s.addHidingTriggers()
 		s.start()
 		test(s)
 	}

@@ -6,25 +6,9 @@ import (
 	"database/sql/driver"
 
 	"github.com/capbus/gocap/internal/util/await"
-	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// After MariaDB has hidden a deadlock, it commits each later statement by itself. On the application's own pool, the store
-// cannot stop the statements of a plain transaction. So where the database has code that can hide a deadlock, Begin turns
-// autocommit off. Those statements then form a second transaction, which lacks the guard and is rolled back.
-
-// auditStoredCode updates hidesDeadlocks.
-func (s *Store) auditStoredCode(ctx context.Context) error {
-	d, ok := s.d.(dialect.TxProber)
-	if !ok || !d.HidesRollbacks() || s.opened.WatchesTx {
-		return nil
-	}
-	hides, err := d.HasCodeThatHides(ctx, s.reader)
-	if err == nil {
-		s.hidesDeadlocks.Store(hides)
-	}
-	return err
-}
+// Without autocommit, the statements after a hidden deadlock form a second transaction, which lacks the guard and is rolled back.
 
 // A loan is a connection that a transaction has to itself.
 type loan struct {

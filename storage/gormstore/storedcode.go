@@ -1,0 +1,87 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/capbus/gocap/internal/sqltx/database/durable"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// After MariaDB has hidden a deadlock, it commits each later statement by itself. On the application's own pool, the store
+// cannot stop the statements of a plain transaction. So where the database has code that can hide a deadlock, Begin turns
+// autocommit off, and the store refuses the transactions for which it cannot do that.
+
+// auditStoredCode updates storedCode.
+func (s *Store) auditStoredCode(ctx context.Context, on dialect.Querier) error {
+	d, ok := s.d.(dialect.TxProber)
+	if !ok || !d.HidesRollbacks() || s.opened.WatchesTx {
+		return nil
+	}
+	found, err := d.FindCodeThatHides(ctx, on)
+	if err == nil {
+		s.storedCode.Store(&found)
+	}
+	return err
+}
+
+// codeThatHides returns the zero value until the store has found any.
+func (s *Store) codeThatHides() dialect.CodeThatHides {
+	if found := s.storedCode.Load(); found != nil {
+		return *found
+	}
+	return dialect.CodeThatHides{}
+}
+
+// refusedCode returns the name of a trigger or routine beside which a transaction needs protection, or "".
+func (s *Store) refusedCode() string {
+	if s.cfg.AllowLoss {
+		return ""
+	}
+	return s.codeThatHides().Name
+}
+
+func hiddenDeadlockRefusal(code, where, alternative string) error {
+	return durable.Refusal(fmt.Sprintf("a DO statement in %s can hide a deadlock, after which MariaDB commits only a part of a transaction %s; "+
+		"write SET @result = f() instead of DO f(), %s", code, where, alternative))
+}
+
+// checkCommitIsSeen refuses a transaction that the application has begun on the plain pool.
+func (w *writer) checkCommitIsSeen() error {
+	code := w.s.refusedCode()
+	if code == "" || w.SharedSession() != nil {
+		return nil
+	}
+	return hiddenDeadlockRefusal(code, "that the application has begun on its own pool", "begin it with Bus.JoinTx or on ContextDB, use mysql.Open")
+}
+
+// checkPoolIsPlain refuses a pool on which beginOn cannot turn autocommit off.
+func (s *Store) checkPoolIsPlain() error {
+	code := s.refusedCode()
+	if code == "" || s.hasPlainPool() {
+		return nil
+	}
+	return hiddenDeadlockRefusal(code, "behind a plugin or wrapper that replaces gorm's pool", "use mysql.Open")
+}
+
+func (s *Store) hasPlainPool() bool {
+	pool, _ := belowStatementCache(s.db.Statement.ConnPool)
+	_, plain := pool.(*sql.DB)
+	return plain
+}
+
+// blameStoredCode keeps a handler from being repeated if its transaction has ended with autocommit on, beside code
+// that can hide a deadlock. That code may be newer than the last audit.
+func (t *inboxTx) blameStoredCode(ctx context.Context, err error) error {
+	endedOnServer := errors.Is(err, errGuard) && t.s.d.IsTxEnded(err) && !dialect.IsTxDone(err)
+	if !endedOnServer || t.noAutocommit {
+		return err
+	}
+	if t.s.auditStoredCode(ctx, t.tx) == nil && !t.s.codeThatHides().Possible {
+		return err
+	}
+	return fmt.Errorf("%w (%w)", commitguard.ErrEndedUnseen, err)
+}
