@@ -26,8 +26,11 @@ func (k Kind) String() string {
 type FailedInfo struct {
 	Kind              Kind
 	Message           *transport.Message
-	Group, Subscriber string    // empty if Kind is Publish
-	Attempts          int       // attempts that failed
-	LastError         string    // of the last attempt
-	FailedAt          time.Time // UTC, by this process's clock
+	Group, Subscriber string // empty if Kind is Publish
+	Attempts          int    // attempts that failed
+	LastError         string // of the last attempt
+	// Rejected means that no retry could help, whether or not attempts were left: the handler has returned
+	// subscribe.Reject, the body cannot be decoded, or the transport has refused the message permanently.
+	Rejected bool
+	FailedAt time.Time // UTC, by this process's clock
 }

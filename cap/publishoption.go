@@ -21,6 +21,7 @@ type PublishOption func(*publishOptions)
 type publishOptions struct {
 	id      storage.ID
 	given   bool
+	keepsID bool // the application has given the id, and relies on ErrDuplicate
 	headers map[string]string
 	delay   time.Duration
 	dueAt   time.Time
@@ -55,7 +56,8 @@ func (o *publishOptions) fail(format string, args ...any) {
 func NewID() string { return storage.ID(ids.New()).String() }
 
 // WithID sets the message id, which must be a UUID, such as one from [NewID] or [IDFor]. Reusing an
-// id is ErrDuplicate for as long as the first message is in the outbox table.
+// id is ErrDuplicate for as long as the first message is in the outbox table: until Options.SucceedMessageExpiredAfter
+// after it was sent, or 24 hours if that is negative.
 func WithID(id string) PublishOption {
 	id = strings.Clone(id)
 	return func(o *publishOptions) {
@@ -66,6 +68,7 @@ func WithID(id string) PublishOption {
 		}
 		o.id = parsed
 		o.given = true
+		o.keepsID = true
 	}
 }
 

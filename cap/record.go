@@ -20,6 +20,7 @@ type draft struct {
 
 	timer   string
 	derived bool // see WithDerivedID
+	keepsID bool // see publishOptions
 }
 
 // draft checks a message and returns its row without headers, because hooks may still add to
@@ -80,7 +81,7 @@ func (b *Bus) draft(m Outgoing, owner int64, handled Info) (*storage.Record, dra
 		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
 		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.outboxKey(),
 	}
-	return rec, draft{Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, o.timer, o.derived}, nil
+	return rec, draft{Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, o.timer, o.derived, o.keepsID}, nil
 }
 
 // encodeHeaders checks the final headers of a message, and returns them as they are stored.

@@ -22,7 +22,8 @@ func (b *Bus) reply(ctx context.Context, out attempt.Outgoing) error {
 	if out.ID == "" {
 		return b.publish(ctx, nil, []Outgoing{{Topic: out.Topic, Msg: out.Value, Opts: opts}})
 	}
-	err := b.publish(ctx, NoTx, []Outgoing{{Topic: out.Topic, Msg: out.Value, Opts: append(opts, WithID(out.ID))}})
+	opts = append(opts, WithID(out.ID), func(o *publishOptions) { o.keepsID = false }) // subscribers drop a second reply
+	err := b.publish(ctx, NoTx, []Outgoing{{Topic: out.Topic, Msg: out.Value, Opts: opts}})
 	if errors.Is(err, ErrDuplicate) {
 		return nil // of a run before, whose ack was lost
 	}

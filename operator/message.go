@@ -20,6 +20,8 @@ type Message struct {
 	Attempts  int    `json:"attempts"` // failed attempts so far
 	Deaths    int    `json:"deaths"`   // crashes while it was in flight, since the last recorded outcome
 	LastError string `json:"last_error,omitempty"`
+	// Rejected means that it has failed permanently because no retry could help, as in FailedInfo.Rejected of package gocap.
+	Rejected bool `json:"rejected,omitempty"`
 	// Held means that the message has failed permanently, and later ones with its key wait for it.
 	Held bool `json:"held,omitempty"`
 	// Erased means that it has no content any more, and cannot run again.

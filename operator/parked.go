@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -52,8 +53,8 @@ func (o *Operator) Parked(ctx context.Context, group string, limit int) (msgs []
 	for _, p := range parked {
 		msgs = append(msgs, &Message{
 			Service: o.service, MessageID: p.Message.ID, Box: Received.String(), Topic: p.Message.Topic, Group: group, State: Failed,
-			Attempts: p.Attempts, LastError: p.Reason, Headers: p.Message.Headers, Body: p.Message.Body,
-			EncryptionKeyID: envelope.KeyID(p.Message.Body),
+			Attempts: p.Attempts, LastError: metadata.ErrorText(p.Reason), Rejected: metadata.IsRejected(p.Reason),
+			Headers: p.Message.Headers, Body: p.Message.Body, EncryptionKeyID: envelope.KeyID(p.Message.Body),
 		})
 	}
 	return msgs, total, nil

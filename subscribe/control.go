@@ -27,3 +27,11 @@ func RetryAfter(d time.Duration, err error) error {
 // Like any error, it rolls back what the handler has written or published in the inbox transaction. To keep
 // a write for the next call, such as a partner's ticket, make it with cap.ContextWithTx(ctx, cap.NoTx).
 func Snooze(d time.Duration) error { return attempt.Snooze(d) }
+
+// IsReject reports whether a handler's error fails its message without a retry, as that of Reject or Undecodable does.
+// It also finds a wrapped one. If Reject, RetryAfter and Snooze wrap each other, the outermost decides.
+func IsReject(err error) bool { return attempt.IsReject(err) }
+
+// IsSnooze reports whether a handler's error postpones its message without counting an attempt, as that of
+// Snooze does. It finds a wrapped one as IsReject does.
+func IsSnooze(err error) bool { return attempt.IsSnooze(err) }

@@ -13,6 +13,9 @@ type Info struct {
 	Message           *transport.Message
 	Group, Subscriber string
 	Attempt           int // the number of failed attempts plus one
+	// MaxAttempts is the limit of attempts: that of FailedRetryCount or BrokerRetry, or 1 for Broadcast. If Attempt has
+	// reached it, an error fails the message permanently, unless the attempt does not count, as under an open CircuitBreaker.
+	MaxAttempts int
 }
 
 // InfoFromContext returns the Info of the handler that runs with ctx; false

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -17,8 +18,8 @@ func TestFailedMessageRunsAgainInItsShard(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				s, once := newService(t), cap.WithID(cap.NewID())
-				s.cfg.Options.SucceedMessageExpiredAfter = -1 // frees the id in the outbox
+				s, id := newService(t), cap.NewID()
+				once := cap.WithID(id)
 				s.start(subscribe.To("order", func(ctx context.Context, text string) error {
 					if err := s.handle(ctx, text); err != nil || text == "good" {
 						return err
@@ -27,6 +28,10 @@ func TestFailedMessageRunsAgainInItsShard(t *testing.T) {
 				}))
 				s.publish("b", "bad", once)
 				s.want(time.Minute, "b:bad")
+				op, err := s.Home().Operator()
+				must(t, err)
+				_, err = op.Delete(t.Context(), operator.Published, id) // frees the id in the outbox
+				must(t, err)
 				s.down.Store(down)
 				s.publish("b", "good", once)
 				pass(10 * time.Second)

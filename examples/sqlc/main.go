@@ -80,7 +80,12 @@ func (s shop) invoice(ctx context.Context, tx pgx.Tx, p Purchase) error {
 }
 
 func run(ctx context.Context, dsn string, out io.Writer) (err error) {
-	pool, err := pgxpool.New(ctx, dsn)
+	cfg, err := pgxpool.ParseConfig(dsn)
+	if err != nil {
+		return err
+	}
+	pgxstore.Configure(cfg)
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
 		return err
 	}

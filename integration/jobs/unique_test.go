@@ -158,8 +158,12 @@ func TestCopyingOldJobsCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	store := harness.NewStore(t, "postgres")
 	api, j := newAPI(t, store), new(harness.Journal)
-	copyJob := func(topic, oldID string, payload []byte, due time.Time) error {
-		err := api.Publish(t.Context(), cap.NoTx, topic, json.RawMessage(payload), cap.WithID(cap.IDFor(topic, oldID)), cap.WithDueAt(due))
+	copyJob := func(queue, topic, oldID string, payload []byte, due time.Time) error {
+		opts := []cap.PublishOption{cap.WithID(cap.IDFor(topic, queue, oldID))}
+		if !due.IsZero() {
+			opts = append(opts, cap.WithDueAt(due))
+		}
+		err := api.Publish(t.Context(), cap.NoTx, topic, json.RawMessage(payload), opts...)
 		if errors.Is(err, cap.ErrDuplicate) {
 			return nil
 		}
@@ -167,13 +171,14 @@ func TestCopyingOldJobsCanBeRepeated(t *testing.T) {
 	}
 	nextMonth := time.Now().AddDate(0, 1, 0).Truncate(time.Second)
 	for range 2 {
-		harness.Must(t, copyJob("email:welcome", "1", []byte(`{"To":"overdue"}`), time.Now().Add(-time.Hour)))
-		harness.Must(t, copyJob("email:welcome", "2", []byte(`{"To":"later"}`), nextMonth))
+		harness.Must(t, copyJob("default", "email:welcome", "1", []byte(`{"To":"overdue"}`), time.Now().Add(-time.Hour)))
+		harness.Must(t, copyJob("critical", "email:welcome", "1", []byte(`{"To":"active"}`), time.Time{}))
+		harness.Must(t, copyJob("default", "email:welcome", "2", []byte(`{"To":"later"}`), nextMonth))
 	}
 	startWorker(t, store, harness.Subscribe("email:welcome", func(ctx context.Context, mail struct{ To string }) error { return j.Handle(ctx, mail.To) }))
-	j.Wait(t, 1)
+	j.Wait(t, 2)
 
-	op, id := operatorOf(t, api), cap.IDFor("email:welcome", "2")
+	op, id := operatorOf(t, api), cap.IDFor("email:welcome", "default", "2")
 	later, err := op.Read(t.Context(), operator.Published, id)
 	harness.Must(t, err)
 	if later.State != operator.Delayed || !later.DueAt.Equal(nextMonth) {
@@ -181,5 +186,5 @@ func TestCopyingOldJobsCanBeRepeated(t *testing.T) {
 	}
 	_, err = op.RunNow(t.Context(), operator.Published, id)
 	harness.Must(t, err)
-	j.WaitExactly(t, store.DB(), []string{"overdue", "later"})
+	j.WaitExactly(t, store.DB(), []string{"overdue", "active", "later"})
 }

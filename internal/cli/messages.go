@@ -205,6 +205,9 @@ func (a *app) printState(m *operator.Message) {
 		"id only": "it has no content, because the service sets Options.KeepOnlyIDsFor",
 		"erased":  "erased: it has no content, and cannot run again",
 	}[stateNote(m)]
+	if m.Rejected {
+		note = "rejected: its error has ruled out another attempt\n" + note
+	}
 	if m.Edited {
 		note = "edited: an operator has replaced its body; see gocap audit\n" + note
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -176,7 +177,7 @@ func (r *reconciler) differences(m *trackedMessage) (list []difference) {
 		d := difference{Kind: kind, MessageID: m.id, Topic: m.topic, PublishedAt: m.addedAt, Group: group}
 		if row != nil {
 			d.State = row.State.String()
-			d.LastError = row.LastError
+			d.LastError = metadata.ErrorText(row.LastError)
 		}
 		list = append(list, d)
 	}

@@ -385,6 +385,7 @@ func (e *Executor) left(r *Row, in time.Duration) {
 
 // report counts an outcome and calls the hook.
 func (e *Executor) report(r *Row, o storage.Outcome, stored bool) {
+	o.Error = metadata.ErrorText(o.Error)
 	if stored && !r.skipped {
 		r.Lease.renewer.totals.Count(o.Kind)
 		r.logAttempt(o)

@@ -16,6 +16,8 @@ const maxWait = 20 * 365 * 24 * time.Hour
 func (x completion) stored() storage.Outcome {
 	o := x.outcome
 	switch {
+	case x.row.deletesGivenID(o):
+		o.After = givenIDRetention
 	case !x.row.holds:
 	case o.Kind == storage.Fail:
 		o.Kind = storage.Retry

@@ -12,6 +12,7 @@ type Info struct {
 	Message           *transport.Message
 	Group, Subscriber string
 	Attempt           int // starts at 1
+	MaxAttempts       int
 }
 
 type infoKey struct{}
@@ -28,7 +29,18 @@ func contextWithInfo(ctx context.Context, info Info) context.Context {
 
 // infoOf names a handler of a shared order by its own name, which scopes its idempotency keys and derived ids.
 func (rt *Runner) infoOf(r *engine.Row, m *transport.Message) Info {
-	return Info{Message: m, Group: r.Group, Subscriber: rt.HandlerOf(r.Topic).Name, Attempt: r.Retries + 1}
+	handler := rt.HandlerOf(r.Topic)
+	return Info{Message: m, Group: r.Group, Subscriber: handler.Name, Attempt: r.Retries + 1, MaxAttempts: handler.maxAttempts()}
+}
+
+func (r *Route) maxAttempts() int {
+	switch {
+	case r.Announce != nil: // its Policy is that of the announcement
+		return 1
+	case r.Retry != nil:
+		return r.Retry.Attempts
+	}
+	return r.Policy.Count
 }
 
 type batchKey struct{}

@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/json"
 	"slices"
 )
@@ -70,7 +71,7 @@ func DecodeHeaders(b []byte) (map[string]string, error) {
 	if len(b) == 0 {
 		return map[string]string{}, nil
 	}
-	if h, ok := decodePlain(b); ok {
+	if h, ok := decodePlain(bytes.TrimSuffix(b, []byte(givenIDMark))); ok {
 		return h, nil
 	}
 	h := map[string]string{}

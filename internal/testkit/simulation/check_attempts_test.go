@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -40,6 +41,8 @@ func (w *world) checkCountedAttempt(d *delivery, o outcome, permanent bool) {
 		w.violateFor(d, miscounted, "attempt %d counts at %v, but it has run %d times", o.Attempt, o.at, len(d.visits))
 	case permanent != (own && rejects || o.Attempt >= d.sub.attempts):
 		w.violateFor(d, miscounted, "attempt %d of %d at %v is the last: %t: %s", o.Attempt, d.sub.attempts, o.at, permanent, o.Error)
+	case metadata.IsRejected(o.Error) != (own && rejects):
+		w.violateFor(d, miscounted, "attempt %d at %v is stored as rejected: %t: %s", o.Attempt, o.at, metadata.IsRejected(o.Error), o.Error)
 	}
 }
 

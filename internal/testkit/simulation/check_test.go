@@ -24,6 +24,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 		return
 	}
 	w.checkOutbox()
+	w.checkGivenIDs(ctx)
 	w.checkSagas(ctx)
 	w.checkTicks()
 	w.checkDeadlocks(ctx)

@@ -122,6 +122,9 @@ func (p *process) options() cap.Options {
 	if p.release.expiresFailures {
 		opts.FailedMessageExpiredAfter = failureRetention
 	}
+	if p.deletesSent {
+		opts.SucceedMessageExpiredAfter = -1
+	}
 	if p.keepOnlyIDs {
 		opts.KeepOnlyIDsFor = 7 * 24 * time.Hour
 	}

@@ -99,6 +99,9 @@ func (h *handler) beginCall(ctx context.Context, bodies []body, infos []cap.Info
 		e := &entry{delivery: d, call: c, attempt: infos[i].Attempt, ordinal: len(d.entries) + 1}
 		e.overtook = h.unfinishedPredecessor(ctx, e)
 		c.entries, d.entries = append(c.entries, e), append(d.entries, e)
+		if infos[i].MaxAttempts != h.sub.attempts {
+			h.violateFor(d, miscounted, "its handler is told of %d attempts, and has %d", infos[i].MaxAttempts, h.sub.attempts)
+		}
 		h.checkContext(ctx, e, infos[i])
 		h.checkNotTerminal(ctx, e)
 		h.checkLatestWins(ctx, e)

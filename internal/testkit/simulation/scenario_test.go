@@ -56,6 +56,7 @@ type settings struct {
 	maxInFlightBytes  int
 	maxInboxBacklog   int
 	keepOnlyIDs       bool
+	deletesSent       bool // SucceedMessageExpiredAfter is negative
 	engineConnections int
 	schedules         bool          // and timers
 	catchUp           int           // of the schedule
@@ -184,6 +185,7 @@ func drawScenario(seed uint64) *scenario {
 	if sc.workers == leastDefaultWorkers && d.percent(60) {
 		sc.workers = 0
 	}
+	sc.deletesSent = !sc.schedules && d.percent(30) // The checks of schedules and timers read their sent rows.
 	return sc
 }
 

@@ -21,10 +21,10 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
 )
 
-// connectTimeout bounds the opening of a connection, unless the DSN has a
+// ConnectTimeout bounds the opening of a connection, unless the DSN has a
 // connect_timeout. The pool opens those that are waited for one after the other: one
 // that gets no answer must not keep the others for long.
-const connectTimeout = 5 * time.Second
+const ConnectTimeout = 5 * time.Second
 
 // readOnlyTransaction is what a standby answers to a change.
 const readOnlyTransaction = "25006"
@@ -85,7 +85,7 @@ func (c *Connector) Reconnect() { c.pool.Moved() }
 
 func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 	if conn.ConnectTimeout == 0 {
-		conn.ConnectTimeout = connectTimeout
+		conn.ConnectTimeout = ConnectTimeout
 	}
 	c := &Connector{
 		pool: pool,
@@ -163,7 +163,7 @@ func (c *Connector) begin(ctx context.Context, conn *pgx.Conn) error {
 	if c.zone != nil {
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: &pgtype.TimestampCodec{ScanLocation: c.zone}})
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 	results, err := conn.PgConn().Exec(ctx, c.set+"SELECT pg_backend_pid()").ReadAll()
 	if refused := (*pgconn.PgError)(nil); err != nil && !errors.As(err, &refused) {
