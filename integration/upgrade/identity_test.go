@@ -88,6 +88,16 @@ func testUniqueJobs(t *testing.T, d *deployment, firstProgram, secondProgram str
 	second.stop()
 }
 
+// testUniqueJobOfAnotherProcess has one version send a row with a given id that the other has stored.
+func testUniqueJobOfAnotherProcess(t *testing.T, d *deployment, apiProgram, workerProgram string) {
+	t.Helper()
+	worker := start(t, workerProgram, "worker", d.cfg)
+	event := service.Event{Name: "job"}
+	launch(t, apiProgram, "api", d.cfg).publishJob(event, []string{"order 7"})
+	wantOneEffectEach(t, []service.Event{event}, d.drain(1))
+	worker.stop()
+}
+
 func (in *instance) publishJob(e service.Event, parts []string) (job format11.Job) {
 	in.t.Helper()
 	reply := in.send(service.Command{Op: "publish job", Events: []service.Event{e}, Args: parts})

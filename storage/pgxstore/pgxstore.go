@@ -46,7 +46,7 @@ type Config struct {
 // heartbeats, with the pool's settings and hooks.
 //
 // A message that is published in a transaction that the application has begun leaves 5 to 50 ms
-// after the commit, or at once if the pool has a pgxtx.Tracer.
+// after the commit, or at once if the pool has the settings of [Configure].
 //
 // The store's DB runs on the same pool, for gorm, database/sql and gormtracker.
 func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
