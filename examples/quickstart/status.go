@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"gorm.io/gorm"
@@ -131,7 +132,7 @@ func (m monitor) messages(db *gorm.DB) ([]message, error) {
 }
 
 func (r row) step() step {
-	s := step{State: "waiting", Added: time.UnixMicro(r.AddedAt).UTC(), Attempts: r.Retries, Error: r.LastError}
+	s := step{State: "waiting", Added: time.UnixMicro(r.AddedAt).UTC(), Attempts: r.Retries, Error: strings.TrimSpace(r.LastError)}
 	switch {
 	case r.ExpiresAt != nil && r.Status == storage.Succeeded:
 		s.State = "done"

@@ -9,6 +9,7 @@ import (
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/message/envelope"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage"
@@ -88,7 +89,8 @@ func (e *encryptedImport) wantHandled(ids ...string) {
 func (e *encryptedImport) wantRefused(ids ...string) {
 	e.t.Helper()
 	refused := func() []string {
-		return harness.Strings(e.t, e.store.DB(), "SELECT message_id FROM cap_received WHERE expires_at IS NOT NULL AND last_error = ?", encryption.ErrPlaintext.Error())
+		return harness.Strings(e.t, e.store.DB(), "SELECT message_id FROM cap_received WHERE expires_at IS NOT NULL AND last_error = ?",
+			metadata.MarkRejected(encryption.ErrPlaintext.Error()))
 	}
 	testwait.Eventually(e.t, "the plaintext is refused", func() bool { return len(refused()) >= len(ids) })
 	harness.WaitIdle(e.t, e.store.DB())

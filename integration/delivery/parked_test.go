@@ -49,6 +49,9 @@ func TestParkedMessagesCountAsFailedAndAreRetriedInBulk(t *testing.T) {
 	}
 	harness.Must(t, bus.PublishMany(t.Context(), cap.NoTx, slices.Repeat([]cap.Outgoing{{Topic: "a", Msg: 1}}, n)...))
 	reported(n)
+	if first, _, err := op.Parked(t.Context(), "third", 1); err != nil || !first[0].Rejected || first[0].LastError != "broken" {
+		t.Fatalf("the first parked message is %+v: %v", first, err)
+	}
 	retry(operator.Bulk{DryRun: true}, n)
 	retry(operator.Bulk{}, n) // each fails again, once
 	testwait.Eventually(t, "all are parked again", func() bool { return parked.Load() == 2*n })

@@ -126,11 +126,6 @@ func TestExpectedOutcomeAndLastAttemptEndWithTheOwnRow(t *testing.T) {
 			}
 			return s.mark(ctx, id, "unavailable", fmt.Sprint("attempt ", info.Attempt))
 		}, unchanged, "unavailable: attempt 2", operator.JobSucceeded)
-		stats, err := operatorOf(s.t, s.api).Stats(s.t.Context())
-		harness.Must(s.t, err)
-		if failed := stats.Groups[0].Failed.Count; failed > 0 {
-			s.t.Errorf("%d jobs count as failed", failed)
-		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -331,7 +332,10 @@ func TestPolicy(t *testing.T) {
 		{"own backoff", grows, 3, false, -1, storage.Retry, 2 * time.Second},
 	} {
 		o := c.policy.Failed(&storage.Record{Retries: c.retries}, "boom", c.permanent, c.wait)
-		if o.Kind != c.kind || o.After != c.after || o.Attempt != c.retries+1 || o.Error != "boom" || o.Callback != (c.kind == storage.Fail) {
+		if metadata.IsRejected(o.Error) != c.permanent || metadata.ErrorText(o.Error) != "boom" {
+			t.Errorf("%s: the error is %q", c.name, o.Error)
+		}
+		if o.Kind != c.kind || o.After != c.after || o.Attempt != c.retries+1 || o.Callback != (c.kind == storage.Fail) {
 			t.Errorf("%s: %+v", c.name, o)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -34,6 +33,7 @@ func (w *world) checkAttempts(s *subscription) {
 func (w *world) checkCountedAttempt(d *delivery, o outcome, permanent bool) {
 	own := strings.Contains(o.Error, (&handlerError{d.msg}).Error()) || d.msg.behavior == undecodable
 	rejects := d.msg.behavior == rejected || d.msg.behavior == undecodable || d.msg.behavior == invalid && w.has(d.sub, onError)
+	storedAsRejected := strings.HasSuffix(o.Error, "\t\n\t\n") // see docs/schema.md
 	switch {
 	case !own && !strings.Contains(o.Error, errStatement.Error()):
 		w.violateFor(d, miscounted, "attempt %d counts at %v for: %s", o.Attempt, o.at, o.Error)
@@ -41,8 +41,8 @@ func (w *world) checkCountedAttempt(d *delivery, o outcome, permanent bool) {
 		w.violateFor(d, miscounted, "attempt %d counts at %v, but it has run %d times", o.Attempt, o.at, len(d.visits))
 	case permanent != (own && rejects || o.Attempt >= d.sub.attempts):
 		w.violateFor(d, miscounted, "attempt %d of %d at %v is the last: %t: %s", o.Attempt, d.sub.attempts, o.at, permanent, o.Error)
-	case metadata.IsRejected(o.Error) != (own && rejects):
-		w.violateFor(d, miscounted, "attempt %d at %v is stored as rejected: %t: %s", o.Attempt, o.at, metadata.IsRejected(o.Error), o.Error)
+	case storedAsRejected != (own && rejects):
+		w.violateFor(d, miscounted, "attempt %d at %v is stored as rejected: %t: %s", o.Attempt, o.at, storedAsRejected, o.Error)
 	}
 }
 
