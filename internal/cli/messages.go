@@ -206,7 +206,7 @@ func (a *app) printState(m *operator.Message) {
 		"erased":  "erased: it has no content, and cannot run again",
 	}[stateNote(m)]
 	if m.Rejected {
-		note = "rejected: its error has ruled out another attempt\n" + note
+		note = strings.TrimSpace(note + "\nrejected: its error has ruled out another attempt")
 	}
 	if m.Edited {
 		note = "edited: an operator has replaced its body; see gocap audit\n" + note
