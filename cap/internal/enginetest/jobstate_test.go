@@ -78,9 +78,10 @@ func TestJobIsFoundIfItMovesBetweenTheReads(t *testing.T) {
 		op, err := operator.New(faultstore.Wrap(r.Store, faultstore.Hooks{
 			List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 				if reads++; reads == 2 {
-					r.Started(t)
+					testrig.MustDo(t, r.Start(ctx))
 					time.Sleep(5 * time.Second)
 					testrig.Done(t, 1)(r.MustOperator(t).Delete(ctx, operator.Published, id))
+					testrig.MustDo(t, r.Stop(ctx))
 				}
 				return r.Store.List(ctx, f, p)
 			},
