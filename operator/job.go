@@ -60,16 +60,28 @@ func (o *Operator) job(ctx context.Context, id string) (Job, error) {
 	if err != nil {
 		return Job{}, err
 	}
+	published = slices.DeleteFunc(published, awaitsDeletion)
+	known := len(received)
 	if len(published) > 0 {
 		received = slices.DeleteFunc(received, func(r *storage.Row) bool { return isRequestedAgain(r, published[0]) })
 	}
-	switch {
-	case len(received) > 0:
-		return o.receivedJob(ctx, received)
-	case len(published) > 0:
-		return Job{State: publishedState(published[0]), Message: o.messageOf(Published, published[0])}, nil
+	jobs, err := o.receivedJobs(ctx, received)
+	if err != nil {
+		return Job{}, err
 	}
-	return Job{}, ErrNotFound
+	if onItsWay := known == 0 || len(received) < known; onItsWay && len(published) > 0 {
+		jobs = append(jobs, Job{State: publishedState(published[0]), Message: o.messageOf(Published, published[0])})
+	}
+	if len(jobs) == 0 {
+		return Job{}, ErrNotFound
+	}
+	return leastFinished(jobs), nil
+}
+
+// awaitsDeletion reports whether a sent row has expired. Its inbox rows may have been deleted before it.
+func awaitsDeletion(published *storage.Row) bool {
+	now := published.AddedAt.Add(published.Age) // by the database's clock
+	return published.State() == Succeeded && published.ExpiresAt.Before(now)
 }
 
 func (o *Operator) rowsOfJob(ctx context.Context, box Box, id storage.ID) (rows []*storage.Row, _ error) {
@@ -103,22 +115,26 @@ func publishedState(r *storage.Row) JobState {
 	return JobWaiting
 }
 
-func (o *Operator) receivedJob(ctx context.Context, rows []*storage.Row) (Job, error) {
+func (o *Operator) receivedJobs(ctx context.Context, rows []*storage.Row) ([]Job, error) {
 	messages := make([]*Message, len(rows))
 	for i, r := range rows {
 		messages[i] = o.messageOf(Received, r)
 	}
 	if err := o.MarkRunning(ctx, messages...); err != nil {
-		return Job{}, err
+		return nil, err
 	}
 	jobs := make([]Job, len(rows))
 	for i, m := range messages {
 		jobs[i] = Job{State: receivedState(rows[i], m), Message: m}
 	}
+	return jobs, nil
+}
+
+func leastFinished(jobs []Job) Job {
 	precedence := []JobState{JobRunning, JobRetrying, JobWaiting, JobDelayed, JobFailed, JobSucceeded}
 	return slices.MinFunc(jobs, func(a, b Job) int {
 		return cmp.Compare(slices.Index(precedence, a.State), slices.Index(precedence, b.State))
-	}), nil
+	})
 }
 
 func receivedState(r *storage.Row, m *Message) JobState {

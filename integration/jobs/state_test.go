@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -89,5 +91,100 @@ func TestFailedUniqueJobIsFreedAtOnceByDeletingItsSentRow(t *testing.T) {
 		harness.Must(t, api.Publish(t.Context(), cap.NoTx, "job", "good", cap.WithID(id)))
 		startWorker(t, store, run)
 		waitForJob(t, op, id, operator.JobSucceeded)
+	})
+}
+
+// The outbox and the inbox delete their expired rows at different times.
+func TestJobDoesNotWaitAgainAfterItsRowsHaveExpired(t *testing.T) {
+	t.Parallel()
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
+		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
+		j, id := new(harness.Journal), cap.NewID()
+		worker := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.Subscribe("job", j.Handle)),
+			func(o *cap.Options) {
+				o.SucceedMessageExpiredAfter = time.Second
+				o.CollectorCleaningInterval = harness.Never
+			})
+		op := operatorOf(t, worker)
+		harness.Must(t, worker.Publish(t.Context(), cap.NoTx, "job", "x", cap.WithID(id)))
+		_, err := op.Delete(t.Context(), operator.Received, waitForJob(t, op, id, operator.JobSucceeded).Message.ID)
+		harness.Must(t, err)
+		testwait.Eventually(t, "the job is not found", func() bool {
+			_, err := op.Job(t.Context(), id)
+			return errors.Is(err, operator.ErrNotFound)
+		})
+	})
+}
+
+func TestJobThatIsRequestedAgainWaitsBesideASucceededSubscription(t *testing.T) {
+	t.Parallel()
+	store := harness.NewStore(t, "sqlite")
+	api, id := newAPI(t, store), cap.NewID()
+	op := operatorOf(t, api)
+	worker := startWorker(t, store,
+		harness.Subscribe("job", new(harness.Journal).Handle, subscribe.Name("succeeds")),
+		harness.Subscribe("job", reject, subscribe.Name("fails")))
+	harness.Must(t, api.Publish(t.Context(), cap.NoTx, "job", "x", cap.WithID(id)))
+	waitForJob(t, op, id, operator.JobFailed)
+	harness.WaitStoreIdle(t, store)
+	harness.Stop(t, worker)
+	_, err := op.Delete(t.Context(), operator.Published, id)
+	harness.Must(t, err)
+	harness.Must(t, api.Publish(t.Context(), cap.NoTx, "job", "y", cap.WithID(id)))
+	if job, err := op.Job(t.Context(), id); err != nil || job.State != operator.JobWaiting {
+		t.Errorf("the job is %q: %v", job.State, err)
+	}
+}
+
+func reject(context.Context, string) error { return subscribe.Reject(errors.New("declined")) }
+
+func TestGivenUpJobIsNotRejectedBecauseOfAnEarlierFailure(t *testing.T) {
+	t.Parallel()
+	store := harness.NewStore(t, "sqlite")
+	api, id := newAPI(t, store), cap.NewID()
+	op := operatorOf(t, api)
+	worker := startWorker(t, store, harness.Subscribe("job", reject))
+	harness.Must(t, api.Publish(t.Context(), cap.NoTx, "job", "x", cap.WithID(id)))
+	row := waitForJob(t, op, id, operator.JobFailed).Message.ID
+	harness.WaitStoreIdle(t, store)
+	harness.Stop(t, worker)
+	_, err := op.Retry(t.Context(), operator.Received, row)
+	harness.Must(t, err)
+	waitForJob(t, op, id, operator.JobWaiting)
+	_, err = op.GiveUp(t.Context(), operator.Received, row)
+	harness.Must(t, err)
+	if m := waitForJob(t, op, id, operator.JobFailed).Message; m.Rejected || !strings.HasSuffix(m.LastError, "declined") {
+		t.Errorf("the operator shows %+v", m)
+	}
+}
+
+func TestJobWithAKeyAndCompactedRows(t *testing.T) {
+	t.Parallel()
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
+		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
+		results := map[string]error{"retries": subscribe.RetryAfter(time.Hour, errors.New("busy")), "snoozes": subscribe.Snooze(time.Hour)}
+		run := harness.Subscribe("job", func(_ context.Context, job string) error { return results[job] })
+		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(run), deleteSentRows,
+			func(o *cap.Options) { o.KeepOnlyIDsFor = 48 * time.Hour })
+		op := operatorOf(t, bus)
+		for _, c := range []struct {
+			job, key string
+			want     operator.JobState
+		}{
+			{"retries", "a", operator.JobRetrying},
+			{"is behind it", "a", operator.JobWaiting},
+			{"snoozes", "b", operator.JobDelayed},
+			{"is compacted", "c", operator.JobSucceeded},
+		} {
+			id := cap.NewID()
+			harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "job", c.job, cap.WithKey(c.key), cap.WithID(id)))
+			testwait.Eventually(t, "the job that "+c.job+" is "+string(c.want), func() bool {
+				job, err := op.Job(t.Context(), id)
+				harness.Must(t, err)
+				return job.State == c.want && job.Message.Box == operator.Received.String()
+			})
+		}
 	})
 }
