@@ -1,17 +1,22 @@
 package repositories
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -101,10 +106,102 @@ func TestHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
 	run := func(ctx context.Context) error { return handler(ctx, 0) }
 
 	s.handle("run", run)
-	s.expect("the first message", "may be committed", 3)
+	s.expect("the first message", "has hidden a deadlock", 3)
 	s.handle("run", run)
 	s.expect("the next message, which is protected", "", 3)
 	if calls.Load() != 3 {
 		t.Errorf("%d calls, want 1 for the first message and 2 for the next", calls.Load())
+	}
+}
+
+// Nothing checks the database for a bus that is never started.
+func TestUnstartedBusNoticesTheRemedy(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "own mariadb")
+	s.addHidingTriggers()
+	bus := harness.NewBus(t, s.store, nil)
+	harness.Must(t, bus.Migrate(t.Context()))
+	s.refused("before the remedy", publishInOwnTx(t.Context(), bus, s.store.DB(), 9), "trigger reserves")
+	harness.Must(t, errors.Join(s.gorm.Exec("DROP TRIGGER reserves").Error, s.gorm.Exec("DROP TRIGGER reserves_first").Error))
+	testwait.Eventually(t, "the transaction is accepted", func() bool { return publishInOwnTx(t.Context(), bus, s.store.DB(), 9) == nil })
+}
+
+func TestTransactionsThatGocapSeesAreNotRefused(t *testing.T) {
+	t.Parallel()
+	eachHidingSite(t, func(s *site) {
+		ctx := s.Context()
+		publish := func(n int) func(context.Context, cap.Tx) error {
+			return func(ctx context.Context, tx cap.Tx) error { return s.bus.Publish(ctx, tx, "insert", n) }
+		}
+		nested := func(ctx context.Context, _ cap.Tx) error {
+			return errors.Join(s.bus.JoinTx(ctx, publish(5)), publishInOwnTx(ctx, s.bus, s.gorm, 6))
+		}
+		prepared := func(ctx context.Context, tx cap.Tx) error {
+			return s.bus.Publish(ctx, tx.(*gorm.DB).Session(&gorm.Session{PrepareStmt: true}), "insert", 7)
+		}
+		harness.Must(s.T, errors.Join(s.bus.InTx(ctx, publish(1)), s.bus.JoinTx(ctx, publish(3)), s.bus.JoinTx(ctx, nested), s.bus.InTx(ctx, prepared)))
+
+		tx, err := s.sql.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		harness.Must(s.T, err)
+		harness.Must(s.T, errors.Join(publish(8)(ctx, tx), tx.Commit()))
+
+		id := cap.NewID()
+		harness.Must(s.T, s.bus.Publish(ctx, cap.NoTx, "insert", 99, cap.WithID(id), cap.WithDelay(time.Hour)))
+		harness.Must(s.T, s.bus.Cancel(ctx, id))
+		harness.Must(s.T, s.bus.Publish(ctx, cap.NoTx, "insert", 99, cap.WithTimer("later"), cap.WithDelay(time.Hour)))
+		_, err = s.bus.CancelTimer(ctx, cap.NoTx, "later")
+		harness.Must(s.T, err)
+		harness.Must(s.T, s.bus.PublishMany(ctx, cap.NoTx, cap.Outgoing{Topic: "insert", Msg: 9}, cap.Outgoing{Topic: "insert", Msg: 10}))
+
+		handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error { return publish(11)(ctx, tx) })
+		s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+		s.expect("every transaction", "", 1, 3, 5, 6, 7, 8, 9, 10, 11)
+	})
+}
+
+// abortingPool is a wrapper whose transaction loses a conflict once, at the statement after the handler's insert.
+// A Galera cluster reports its conflicts in that way.
+type abortingPool struct {
+	wrapperPool
+
+	aborted atomic.Bool
+}
+
+type abortingTx struct {
+	*sql.Tx
+
+	pool     *abortingPool
+	inserted bool
+}
+
+func (p *abortingPool) BeginTx(ctx context.Context, opts *sql.TxOptions) (gorm.ConnPool, error) {
+	tx, err := p.DB.BeginTx(ctx, opts)
+	return &abortingTx{Tx: tx, pool: p}, err
+}
+
+func (tx *abortingTx) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	if tx.inserted && !tx.pool.aborted.Swap(true) {
+		_, err := tx.Tx.ExecContext(ctx, "ROLLBACK")
+		return nil, cmp.Or[error](err, &mysqldriver.MySQLError{Number: 1213, Message: "Deadlock found when trying to get lock"})
+	}
+	tx.inserted = strings.HasPrefix(query, "INSERT INTO items")
+	return tx.Tx.ExecContext(ctx, query, args...)
+}
+
+func TestUnprotectedHandlerIsRepeatedAfterAReportedConflict(t *testing.T) {
+	t.Parallel()
+	plain := newSite(t, "own mariadb")
+	harness.Must(t, plain.gorm.Exec("CREATE PROCEDURE loops() WHILE 0 DO SET @n = 1; END WHILE").Error)
+	db, err := plain.store.DB().DB()
+	harness.Must(t, err)
+	pool := &abortingPool{wrapperPool: wrapperPool{db}}
+	s := &site{T: t, kind: plain.kind, store: storeOn(t, gormmysql.New(gormmysql.Config{Conn: pool}))}
+	t.Cleanup(func() { harness.Must(t, s.store.Close()) })
+	s.start()
+	handler := gormstore.Handle(func(ctx context.Context, tx *gorm.DB, _ int) error { return insert(ctx, tx.Statement.ConnPool, 1) })
+	s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+	s.expect("the handler", "", 1)
+	if !pool.aborted.Load() {
+		t.Error("no transaction was aborted")
 	}
 }

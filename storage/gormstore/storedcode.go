@@ -55,6 +55,9 @@ func (w *writer) checkCommitIsSeen() error {
 	if code == "" || w.SharedSession() != nil {
 		return nil
 	}
+	// A process without Start would otherwise never notice that the code has been corrected.
+	const audit task = "audit"
+	w.s.background.start(audit, func(ctx context.Context) error { return w.s.auditStoredCode(ctx, w.s.reader) })
 	return hiddenDeadlockRefusal(code, "that the application has begun on its own pool", "begin it with Bus.JoinTx or on ContextDB, use mysql.Open")
 }
 
@@ -74,10 +77,11 @@ func (s *Store) hasPlainPool() bool {
 }
 
 // blameStoredCode keeps a handler from being repeated if its transaction has ended with autocommit on, beside code
-// that can hide a deadlock. That code may be newer than the last audit.
+// that can hide a deadlock. That code may be newer than the last audit. A conflict at the guard itself, as in a Galera
+// cluster, has hidden nothing.
 func (t *inboxTx) blameStoredCode(ctx context.Context, err error) error {
 	endedOnServer := errors.Is(err, errGuard) && t.s.d.IsTxEnded(err) && !dialect.IsTxDone(err)
-	if !endedOnServer || t.noAutocommit {
+	if !endedOnServer || t.noAutocommit || t.s.d.IsConflict(err) {
 		return err
 	}
 	if t.s.auditStoredCode(ctx, t.tx) == nil && !t.s.codeThatHides().Possible {

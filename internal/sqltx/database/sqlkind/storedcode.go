@@ -6,14 +6,16 @@ import "strings"
 // through a subquery or a stored function. The DO of a loop is no statement.
 func CanHideDeadlock(body string) bool {
 	previous := ";"
+	afterConditions := false // a handler's statement follows its conditions, which can be any words
 	for token, rest := MySQL.next(body); token != ""; token, rest = MySQL.next(rest) {
 		word := strings.ToUpper(token)
-		if word == "DO" && precedesStatement(previous) {
+		if word == "DO" && (afterConditions || precedesStatement(previous)) {
 			expression, _ := MySQL.cut(rest)
 			if mayUseTable(expression) {
 				return true
 			}
 		}
+		afterConditions = previous == "HANDLER" && word == "FOR" || afterConditions && word != "WHILE" && !precedesStatement(word)
 		previous = word
 	}
 	return false
