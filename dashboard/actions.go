@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -67,6 +68,9 @@ func (r *request) includesOvertaken() bool { return r.Form.Get("overtaken") == "
 // apply is the only route that changes anything.
 func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	op, group := r.service.op.As(cmp.Or(r.user.Name, "unnamed user")+" (dashboard)"), r.Form.Get("group")
+	if err := r.trimReasons(); err != nil {
+		return err
+	}
 	var result operator.Result
 	next := r.link("subscriptions")
 	name := r.Form.Get("name")
@@ -80,6 +84,9 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 		result, err = op.ResumeSubscription(ctx, r.subscription())
 	case a == operator.ActionSetWorkers:
 		result, err = r.setWorkers(ctx, op)
+		if r.noteMistake(err) {
+			return d.confirmWorkers(ctx, r)
+		}
 	case a == operator.ActionRestoreWorkers:
 		result, err = op.RestoreWorkers(ctx, r.subscription())
 	case a == operator.ActionEdit:
@@ -134,7 +141,22 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	if result.Refused > 0 || result.AuditError != "" {
 		return d.showResult(r, result)
 	}
-	return r.redirect(next)
+	return r.redirect(cmp.Or(r.via, next))
+}
+
+// trimReasons refuses a blank text for the audit log. The forms check that too, and show the mistake.
+func (r *request) trimReasons() error {
+	for _, name := range []string{"reason", "note"} {
+		if !r.Form.Has(name) {
+			continue
+		}
+		text := strings.TrimSpace(r.Form.Get(name))
+		if text == "" {
+			return badRequest("the %s must not be blank", name)
+		}
+		r.Form.Set(name, text)
+	}
+	return nil
 }
 
 // applyBulk changes at most the number of messages or sagas that the user has confirmed, and none that are newer or have changed.
@@ -184,7 +206,7 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 func (d *Dashboard) showResult(r *request, result operator.Result) error {
 	if result.AuditError == "" {
 		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most"),
-			"box", r.Form.Get("box"), "group", r.Form.Get("group"), "subscriber", r.Form.Get("subscriber")))
+			"box", r.Form.Get("box"), "group", r.Form.Get("group"), "subscriber", r.Form.Get("subscriber"), "via", r.via))
 	}
 	return render(d, r, "change", changePage{AuditEntry: operator.AuditEntry{
 		Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,

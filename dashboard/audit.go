@@ -11,23 +11,29 @@ import (
 )
 
 type auditPage struct {
-	Entries []changePage
+	Entries []auditRow
 	Next    string
 }
 
+type auditRow struct {
+	changePage
+
+	Service string
+}
+
 func (d *Dashboard) audit(ctx context.Context, r *request) error {
-	entries, err := r.service.op.Audit(ctx, r.Form.Get("after"), pageSize+1)
+	logs, err := readSelected(ctx, r, func(ctx context.Context, s *service) (rows []auditRow, _ error) {
+		entries, err := s.op.Audit(ctx, r.Form.Get("after"), pageSize+1)
+		for _, e := range entries {
+			rows = append(rows, auditRow{changePage{AuditEntry: e}, s.Name})
+		}
+		return rows, err
+	})
 	if err != nil {
 		return err
 	}
 	var p auditPage
-	if len(entries) > pageSize {
-		entries = entries[:pageSize]
-		p.Next = entries[pageSize-1].ID
-	}
-	for _, e := range entries {
-		p.Entries = append(p.Entries, changePage{AuditEntry: e})
-	}
+	p.Entries, p.Next = mergePages(logs, func(row auditRow) string { return row.ID })
 	return render(d, r, "audit", p)
 }
 

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -13,6 +15,9 @@ import (
 
 // previewTime is how long one request for a confirmation counts. The next one continues the count.
 const previewTime = 500 * time.Millisecond
+
+// examples is how many messages of a filter a confirmation shows.
+const examples = 5
 
 type confirmPage struct {
 	operator.Result
@@ -23,7 +28,11 @@ type confirmPage struct {
 	Continue string
 	// IncludesOvertaken means that a retry was counted with the messages that a later one has overtaken.
 	IncludesOvertaken bool
+	Examples          table
 }
+
+// Unlisted is how many of the counted messages are not among the Examples.
+func (p confirmPage) Unlisted() int { return max(p.Done-len(p.Examples.Rows), 0) }
 
 // Resends reports whether the change is a replay of published messages.
 func (p confirmPage) Resends() bool {
@@ -45,7 +54,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}
-	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken"}
+	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken", "examples"}
 	op, _ := r.service.scanner(ctx, r)
 	run, err := parseBulkChange(op, r, notFilter...)
 	if err != nil {
@@ -61,7 +70,16 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 		return err
 	}
 	p.Through = cmp.Or(p.Through, r.Form.Get("through"))
-	next := []string{"after", p.Next, "through", p.Through}
+	ids := slices.Concat(strings.Fields(r.Form.Get("examples")), p.Sample)
+	if !r.Form.Has("id") {
+		ids = ids[:min(len(ids), examples)]
+	} else if len(ids) == 0 { // the page says why they are skipped
+		ids = r.Form["id"]
+	}
+	if p.Examples, err = d.examples(ctx, r, ids); err != nil {
+		return err
+	}
+	next := []string{"after", p.Next, "through", p.Through, "examples", strings.Join(ids, " "), "via", r.via}
 	for name, sum := range map[string]*int{"counted": &p.Done, "skipped": &p.Refused, "due": &p.AlreadyDue, "late": &p.Overtaken} {
 		earlier, err := r.earlierCount(name)
 		if err != nil {
@@ -74,6 +92,21 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 		p.Continue = query(r.Form).Link("confirm", next...)
 	}
 	return render(d, r, "confirm", p)
+}
+
+// examples reads some rows of the request's box.
+func (d *Dashboard) examples(ctx context.Context, r *request, ids []string) (table, error) {
+	if len(ids) == 0 {
+		return table{}, nil
+	}
+	f, err := parseFilter(url.Values{"box": {r.Form.Get("box")}, "id": ids})
+	if err != nil {
+		return table{}, err
+	}
+	l, err := r.service.op.List(ctx, f, operator.Page{Limit: pageSize})
+	rows := tableOf(l.Messages)
+	d.addPreviews(ctx, r, rows.Rows, "")
+	return rows, err
 }
 
 // preview makes a dry run. The result has a Next if previewTime has ended it.

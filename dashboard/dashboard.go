@@ -89,15 +89,12 @@ func New(cfg Config) (*Dashboard, error) {
 		return nil, fmt.Errorf("dashboard: %w", err)
 	}
 	d.pages = map[string]pageFunc{
-		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap, "instances": d.instances, "subscriptions": d.subscriptions,
-		"confirm": changing(inService(d.confirm)), "apply": changing(d.apply), "edit": changing(inService(d.edit)),
+		"": d.overview, "failures": trimming(d.failures), "search": d.search, "map": d.topicMap, "instances": d.instances, "subscriptions": d.subscriptions,
+		"confirm": changing(d.inService(d.confirm)), "apply": changing(d.apply), "edit": changing(d.inService(d.edit)),
+		"tenants": trimming(d.tenants), "sagas": trimming(d.sagas), "schedules": d.schedules, "audit": d.audit,
+		"messages": trimming(d.inService(d.messages)), "message": d.inService(d.message), "body": d.inService(d.download),
+		"parked": d.inService(d.parked), "change": d.inService(d.change), "saga": d.inService(d.saga),
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
-	}
-	for name, serve := range map[string]pageFunc{
-		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "tenants": d.tenants,
-		"audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga, "schedules": d.schedules,
-	} {
-		d.pages[name] = inService(serve)
 	}
 	return d, nil
 }
@@ -123,6 +120,10 @@ type request struct {
 	lang *language
 	// follow is set if app.js continues a scan: to "start" if the earlier requests began at the newest message.
 	follow string
+	// via is the link to the page on which a change began, or empty.
+	via string
+	// mistake is shown in the page's form.
+	mistake *statusError
 
 	services    []*service // those that the user may see
 	roles       map[string]Role
@@ -221,10 +222,22 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	}
 	r.follow = r.Form.Get("follow")
 	r.Form.Del("follow")
+	r.via = d.ownLink(r.Form.Get("via"))
+	r.Form.Del("via")
 	if err := d.selectService(r); err != nil {
 		return err
 	}
 	return serve(ctx, r)
+}
+
+// ownLink returns a link if it leads to a page of the dashboard, and otherwise "".
+func (d *Dashboard) ownLink(target string) string {
+	page, parameters, _ := strings.Cut(target, "?")
+	values, err := url.ParseQuery(parameters)
+	if err != nil || page == "" || d.pages[page] == nil {
+		return ""
+	}
+	return query(values).Link(page)
 }
 
 // redirect avoids http.Redirect, which would resolve the target against a path that a

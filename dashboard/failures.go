@@ -40,6 +40,7 @@ type serviceFailures struct {
 	Older string
 
 	boxes     []operator.Failures
+	sagaRuns  map[string]string // see operator.SagaCommands
 	outOfTime bool
 }
 
@@ -99,6 +100,12 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 // MaxCauses is how many causes app.js keeps when it merges pages.
 func (*failuresPage) MaxCauses() int { return operator.MaxCauses }
 
+// SagaRun returns the run of the saga that must be retried in place of a message, or "".
+func (p *failuresPage) SagaRun(m *operator.Message) string {
+	i := slices.IndexFunc(p.Services, func(s *serviceFailures) bool { return s.Name == m.Service })
+	return p.Services[i].sagaRuns[m.ID]
+}
+
 // Empty reports whether the page lists nothing.
 func (p *failuresPage) Empty() bool {
 	return len(p.Groups) == 0 && !slices.ContainsFunc(p.Services, func(s *serviceFailures) bool { return len(s.Parked) > 0 })
@@ -117,8 +124,12 @@ func (p *failuresPage) read(ctx context.Context, r *request, s *service, filters
 		out.Parked, err = parkedCounts(ctx, op, filters[0].Group)
 	}
 	reading.Wait()
-	older, partial := []string{"service", s.Name, "exact", r.Form.Get("exact")}, false
+	older, partial := []string{"service", s.Name, "exact", r.Form.Get("exact"), "via", cmp.Or(r.via, p.Filter.Link("failures"))}, false
+	var newest []*operator.Message
 	for i, found := range results {
+		for _, g := range found.Groups {
+			newest = append(newest, g.Newest)
+		}
 		out.outOfTime = out.outOfTime || found.Partial && limited && found.Total() < operator.MaxGrouped
 		older = append(older, cursorParameter(filters[i].Box), found.Next)
 		partial = partial || found.Partial
@@ -126,7 +137,11 @@ func (p *failuresPage) read(ctx context.Context, r *request, s *service, filters
 	if partial {
 		out.Older = p.Filter.Link("failures", older...)
 	}
-	return out, cmp.Or(append(errs, err)...)
+	if err := cmp.Or(append(errs, err)...); err != nil {
+		return nil, err
+	}
+	out.sagaRuns, err = op.SagaCommands(ctx, newest...)
+	return out, err
 }
 
 // readFailures reads one page of a box, and for app.js as many as fit into followTime.

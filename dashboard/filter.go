@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"context"
 	"net/url"
 	"slices"
 	"strings"
@@ -51,6 +52,23 @@ func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error
 		return f, badRequest("%v", err)
 	}
 	return f, nil
+}
+
+// trimming wraps a page with filters. It redirects to the filters without surrounding spaces, so that
+// the page's changes select what it lists.
+func trimming(serve pageFunc) pageFunc {
+	return func(ctx context.Context, r *request) error {
+		var trimmed []string
+		for name := range query(r.Form).without("service") {
+			if value := r.Form.Get(name); value != strings.TrimSpace(value) {
+				trimmed = append(trimmed, name, strings.TrimSpace(value))
+			}
+		}
+		if len(trimmed) > 0 {
+			return r.redirect(query(r.Form).Link(r.page, trimmed...))
+		}
+		return serve(ctx, r)
+	}
 }
 
 func parseBox(name string) (operator.Box, error) {

@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -57,6 +58,15 @@ func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 // Took is the time from storing the row to its success or last failure, or 0 before either.
 func (n *flowNode) Took() time.Duration {
 	return max(cmp.Or(n.Row.SucceededAt, n.Row.FailedAt).Sub(n.Row.AddedAt), 0)
+}
+
+// Unfinished reports whether a row of the tree can still change, or a group can still get one. n may be nil.
+func (n *flowNode) Unfinished() bool {
+	if n == nil {
+		return false
+	}
+	awaitsRow := n.Row == nil && n.MessageID == "" && !n.BrokerRetry
+	return awaitsRow || n.Row != nil && !n.Row.Finished() || slices.ContainsFunc(n.Children, (*flowNode).Unfinished)
 }
 
 // find returns the node of a message, or nil. n may be nil.

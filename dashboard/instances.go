@@ -16,7 +16,7 @@ type serviceInstances struct {
 
 type instancesPage struct {
 	Services []serviceInstances
-	Running  []runningRow
+	Running  runningList
 }
 
 // runningRow is an attempt that was under way when its instance last reported.
@@ -28,15 +28,24 @@ type runningRow struct {
 	For           time.Duration
 }
 
-// runningRows lists the longest-running attempt first.
-func runningRows(service string, instances []operator.Instance) (rows []runningRow) {
+// runningList has the longest-running attempt first.
+type runningList struct {
+	Rows  []runningRow
+	total int
+}
+
+// Omitted is how many attempts have no row.
+func (l runningList) Omitted() int { return max(l.total-len(l.Rows), 0) }
+
+func (l runningList) with(service string, instances []operator.Instance) runningList {
 	for _, in := range instances {
+		l.total += in.RunningCount
 		for _, attempt := range in.Running {
-			rows = append(rows, runningRow{attempt, service, in.Host, in.PID, max(in.ReportedAt.Sub(attempt.Since), 0)})
+			l.Rows = append(l.Rows, runningRow{attempt, service, in.Host, in.PID, max(in.ReportedAt.Sub(attempt.Since), 0)})
 		}
 	}
-	slices.SortStableFunc(rows, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
-	return rows
+	slices.SortStableFunc(l.Rows, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
+	return l
 }
 
 func (d *Dashboard) instances(ctx context.Context, r *request) error {
@@ -49,7 +58,7 @@ func (d *Dashboard) instances(ctx context.Context, r *request) error {
 	}
 	p := instancesPage{Services: services}
 	for _, s := range services {
-		p.Running = append(p.Running, runningRows(s.Service, s.Instances)...)
+		p.Running = p.Running.with(s.Service, s.Instances)
 	}
 	return render(d, r, "instances", p)
 }

@@ -54,7 +54,7 @@ func loadLanguages() (map[string]*language, error) {
 func (l *language) funcs() template.FuncMap {
 	return template.FuncMap{
 		"lang": func() string { return l.tag },
-		"t":    l.translate, "duration": l.duration, "precise": l.precise, "interval": l.interval, "relative": l.relative,
+		"t":    l.translate, "duration": l.duration, "precise": l.precise, "interval": l.interval, "spelled": l.spelled, "relative": l.relative,
 		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 		"number": number, "backlog": backlog, "plus": func(a, b int) int { return a + b },
@@ -102,6 +102,23 @@ func (l *language) interval(d time.Duration) string {
 		return l.translate("%d s", int(d/time.Second))
 	}
 	return d.String()
+}
+
+// spelled writes a configured time in several units, as in "1 h 30 min".
+func (l *language) spelled(d time.Duration) string {
+	const day = 24 * time.Hour
+	var parts []string
+	if d >= 2*day {
+		parts = append(parts, l.translate("%d days", int(d/day)))
+		d %= day
+	}
+	for _, unit := range []time.Duration{time.Hour, time.Minute, time.Nanosecond} {
+		if part := d.Truncate(unit); part > 0 {
+			parts = append(parts, l.interval(part))
+			d -= part
+		}
+	}
+	return strings.Join(parts, " ")
 }
 
 func (l *language) relative(t time.Time) string {

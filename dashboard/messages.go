@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -22,19 +23,28 @@ type messagesPage struct {
 	Bounded bool
 	BackTo  time.Time // set with Bounded
 	Known   operator.KnownNames
+
+	states []operator.State // of the filter
+}
+
+// Allows reports whether the filter can match a message in one of the states.
+func (p messagesPage) Allows(states ...string) bool {
+	return len(p.states) == 0 || slices.ContainsFunc(p.states, func(s operator.State) bool { return slices.Contains(states, s.String()) })
 }
 
 func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	f, err := parseFilter(r.Form, "after")
-	if err != nil {
-		return err
-	}
 	op, _ := r.service.scanner(ctx, r)
-	l, err := op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
-	if err != nil {
+	var l operator.Listing
+	if err == nil {
+		l, err = op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
+	}
+	if r.noteMistake(err) {
+		return render(d, r, "messages", messagesPage{Box: cmp.Or(r.Form.Get("box"), operator.Received.String())})
+	} else if err != nil {
 		return err
 	}
-	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Bounded: l.Next != "" && len(l.Messages) < pageSize}
+	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Bounded: l.Next != "" && len(l.Messages) < pageSize, states: f.States}
 	if p.Bounded {
 		if p.BackTo, err = op.ListedBackTo(ctx, f.Box, l.Next); err != nil {
 			return err

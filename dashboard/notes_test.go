@@ -2,11 +2,15 @@ package dashboard_test
 
 import (
 	"context"
+	"fmt"
+	"net/http"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -43,5 +47,20 @@ func TestSettingsAndOccasionalExpiriesAreShownQuietly(t *testing.T) {
 			s.get("", "No problems found", "Settings that limit the guarantees (1)", "one replica", "Expired in 24 hours<strong>2<", "Handled 0", "Age of next message")
 		}
 		must(s.T, other.Stop(s.Context()))
+	})
+}
+
+func TestANoteOfSeveralInstancesIsShownOnceWithItsRemedy(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		const backlog = "a subscription has a backlog: the handler of subscription s of group %[1]s takes %[2]dms; `gocap workers %[1]q %[2]d` adds workers"
+		for i := range 2 {
+			s.addReport(strconv.Itoa(i), operator.Instance{
+				Subscriptions: []operator.Subscription{{Group: "shard-1", Name: "s", Concurrency: 2}, {Group: "shard-12", Name: "s", Concurrency: 2}},
+				Notes:         []string{fmt.Sprintf(backlog, "shard-1", 50+i), fmt.Sprintf(backlog, "shard-12", 50+i), fmt.Sprintf("the pool was full for %d.5s", i)},
+			})
+		}
+		s.get(s.find(s.get("", "Health notes (3)"), "confirm?action=set-workers&amp;group=shard-12"), "Workers of each instance")
+		s.wantNone(s.do("guest", http.MethodGet, "").Body.String(), "confirm?")
 	})
 }

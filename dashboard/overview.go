@@ -26,7 +26,7 @@ type overviewPage struct {
 	summary
 
 	Services []*serviceOverview
-	Running  []runningRow
+	Running  runningList
 	Expired  int64   // in the last 24 hours
 	Charts   []chart // empty without a metadata table
 }
@@ -66,15 +66,16 @@ type serviceOverview struct {
 	summary
 
 	Name          string
-	Health        *gocap.Health // nil without a bus
-	Instances     []operator.Instance
+	Health        *gocap.Health       // nil without a bus
+	Instances     []operator.Instance // without the Silent ones
+	Silent        []operator.Instance
 	Queues        []queueRow // the outbox, then the groups
 	BrokerBacklog int
 	Blockages     []operator.Blockage
 	Pauses        []operator.SubscriptionPause
 	StuckSagas    bool
 	Problems      []string // that instances have reported, except those in Health
-	Notes         []string // of Health and of all instances, each once, without the Settings
+	Notes         []note   // of Health and of all instances, each once, without the Settings
 	Settings      []string
 
 	history operator.History
@@ -96,15 +97,14 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	var history operator.History
 	for _, s := range p.Services {
 		p.add(s.summary)
-		p.Running = append(p.Running, runningRows(s.Name, s.Instances)...)
+		p.Running = p.Running.with(s.Name, s.Instances)
 		history = operator.History{Live: addSamples(history.Live, s.history.Live), Day: addSamples(history.Day, s.history.Day)}
 	}
 	if len(r.unavailable) > 0 {
 		unknown := operator.Amount{More: true}
 		p.add(summary{Attention: true, Total: operator.Backlog{Scheduled: unknown, Delayed: unknown, Retrying: unknown, Failed: unknown}})
 	}
-	slices.SortStableFunc(p.Running, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
-	p.Running = p.Running[:min(len(p.Running), maxRunningShown)]
+	p.Running.Rows = p.Running.Rows[:min(len(p.Running.Rows), maxRunningShown)]
 	for _, sample := range history.Day {
 		p.Expired += sample.Expired
 	}
@@ -139,22 +139,20 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 		p.StuckSagas = err == nil && len(stuck) > 0 // the page of the sagas shows the error
 	}
 	p.Settings = operator.Settings(stats.Instances)
+	notes := operator.Notes(stats.Instances)
 	if p.Health != nil {
 		p.Settings = slices.Compact(slices.Sorted(slices.Values(append(p.Settings, p.Health.Settings...))))
 		p.Unhealthy = !p.Health.OK
-		p.Notes = slices.Clone(p.Health.Notes)
+		notes = slices.Concat(p.Health.Notes, notes)
 	}
-	for _, note := range operator.Notes(stats.Instances) {
-		if !slices.Contains(p.Notes, note) {
-			p.Notes = append(p.Notes, note)
-		}
-	}
-	p.Notes = slices.DeleteFunc(p.Notes, func(note string) bool { return slices.Contains(p.Settings, note) })
+	notes = slices.DeleteFunc(notes, func(note string) bool { return slices.Contains(p.Settings, note) })
+	p.Notes = distinctNotes(notes, stats.Instances)
 	p.HasNotes = len(p.Notes) > 0
-	p.Instances = stats.Instances
+	p.Instances = operator.WithoutSilent(stats.Instances)
+	p.Silent = slices.DeleteFunc(slices.Clone(stats.Instances), func(in operator.Instance) bool { return !in.Silent })
 	p.Blockages = operator.Blockages(stats.Instances)
 	p.Pauses = stats.SubscriptionPauses
-	p.Attention = len(p.Instances) == 0 || len(p.Pauses) > 0 || p.StuckSagas || len(p.Blockages) > 0
+	p.Attention = len(p.Instances) == 0 || len(p.Silent) > 0 || len(p.Pauses) > 0 || p.StuckSagas || len(p.Blockages) > 0
 	p.addProblems()
 	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
 	for _, g := range stats.Groups {
@@ -167,9 +165,16 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 const maxProblemsShown = 5
 
 func (p *serviceOverview) addProblems() {
+	shown := map[string]bool{}
+	if p.Health != nil {
+		for _, text := range p.Health.Reasons {
+			shown[withoutFigures(text)] = true
+		}
+	}
 	for _, in := range p.Instances {
 		for _, text := range in.Problems {
-			if len(p.Problems) < maxProblemsShown && (p.Health == nil || !slices.Contains(p.Health.Reasons, text)) {
+			if len(p.Problems) < maxProblemsShown && !shown[withoutFigures(text)] {
+				shown[withoutFigures(text)] = true
 				p.Problems = append(p.Problems, in.Host+": "+text)
 				p.Attention = true
 			}

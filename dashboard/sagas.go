@@ -3,8 +3,9 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -15,40 +16,91 @@ import (
 const maxCauses = 10
 
 type sagasPage struct {
-	Sagas    []*sagastate.Saga
+	Sagas    []sagaRow
 	Statuses []sagastate.Status
 	Next     string
-	Causes   []operator.SagaCause
-	// MoreCauses means that some causes are left out, and MoreSagas that counts are lower bounds.
-	MoreCauses, MoreSagas bool
+	Causes   []sagaCause
+	// MoreCauses means that some causes are left out.
+	MoreCauses bool
+}
+
+type sagaRow struct {
+	*sagastate.Saga
+
+	Service string
+}
+
+type sagaCause struct {
+	operator.SagaCause
+
+	Service string
+	More    bool // Count is a lower bound
 }
 
 func (d *Dashboard) sagas(ctx context.Context, r *request) error {
-	name, id := strings.TrimSpace(r.Form.Get("name")), r.Form.Get("id")
+	name, id := r.Form.Get("name"), r.Form.Get("id")
 	if id != "" && name == "" {
-		return badRequest("an id is unique only within a saga's name, so give both")
+		r.noteMistake(badRequest("an id is unique only within a saga's name, so give both"))
 	} else if id != "" {
 		return r.redirect(r.link("saga", "name", name, "id", id))
 	}
 	f := operator.SagaFilter{Name: name, Status: sagastate.Status(r.Form.Get("status")), After: r.Form.Get("after"), Limit: pageSize + 1}
-	sagas, err := r.service.op.Sagas(ctx, f)
+	parts, err := readSelected(ctx, r, func(ctx context.Context, s *service) (sagasPage, error) { return s.sagas(ctx, f) })
 	if err != nil {
 		return err
 	}
-	p := sagasPage{Sagas: sagas, Statuses: sagastate.Statuses()}
-	if len(sagas) > pageSize {
-		p.Sagas = sagas[:pageSize]
-		p.Next = sagas[pageSize-1].Run
+	p := sagasPage{Statuses: sagastate.Statuses()}
+	var lists [][]sagaRow
+	for _, part := range parts {
+		lists = append(lists, part.Sagas)
+		p.Causes = append(p.Causes, part.Causes...)
 	}
-	if f.After == "" && (f.Status == "" || f.Status == sagastate.NeedsAttention) {
-		if p.Causes, p.MoreSagas, err = r.service.op.SagaCauses(ctx, name); err != nil {
-			return err
-		}
-		if p.MoreCauses = len(p.Causes) > maxCauses; p.MoreCauses {
-			p.Causes = p.Causes[:maxCauses]
-		}
+	p.Sagas, p.Next = mergePages(lists, func(row sagaRow) string { return row.Run })
+	slices.SortStableFunc(p.Causes, func(a, b sagaCause) int { return cmp.Compare(b.Count, a.Count) })
+	if p.MoreCauses = len(p.Causes) > maxCauses; p.MoreCauses {
+		p.Causes = p.Causes[:maxCauses]
 	}
 	return render(d, r, "sagas", p)
+}
+
+// sagas reads the Sagas and the Causes of one service.
+func (s *service) sagas(ctx context.Context, f operator.SagaFilter) (p sagasPage, _ error) {
+	sagas, err := s.op.Sagas(ctx, f)
+	for _, saga := range sagas {
+		p.Sagas = append(p.Sagas, sagaRow{saga, s.Name})
+	}
+	if err != nil || f.After != "" || f.Status != "" && f.Status != sagastate.NeedsAttention {
+		return p, err
+	}
+	causes, more, err := s.op.SagaCauses(ctx, f.Name)
+	for _, c := range causes {
+		p.Causes = append(p.Causes, sagaCause{c, s.Name, more})
+	}
+	return p, err
+}
+
+// readSaga reads the saga that a request names by its run, or by its name and id.
+func (r *request) readSaga(ctx context.Context, s *service) (*sagastate.Saga, error) {
+	if r.Form.Has("run") {
+		return s.op.SagaOfRun(ctx, r.Form.Get("run"))
+	}
+	return s.op.Saga(ctx, r.Form.Get("name"), r.Form.Get("id"))
+}
+
+// openSaga redirects to the page of a saga in the first service that has it.
+func (r *request) openSaga(ctx context.Context) error {
+	links, failed := each(ctx, r.services, func(ctx context.Context, s *service) (string, error) {
+		saga, err := r.readSaga(ctx, s)
+		if err != nil {
+			return "", err
+		}
+		return link("saga", "service", s.Name, "name", saga.Name, "id", saga.ID), nil
+	})
+	if len(links) > 0 {
+		return r.redirect(links[0])
+	}
+	failed = slices.DeleteFunc(failed, func(e operator.ServiceError) bool { return errors.Is(e.Err, sagastate.ErrNotFound) })
+	return cmp.Or[error](r.report(failed), &statusError{http.StatusNotFound, "no service that could be read has this saga"})
 }
 
 type sagaPage struct {
@@ -87,7 +139,7 @@ type timelineRow struct {
 }
 
 func (d *Dashboard) saga(ctx context.Context, r *request) error {
-	s, err := r.service.op.Saga(ctx, r.Form.Get("name"), r.Form.Get("id"))
+	s, err := r.readSaga(ctx, r.service)
 	if err != nil {
 		return err
 	}

@@ -32,6 +32,15 @@ func (s *site) putSaga(saga sagastate.Saga, call sagastate.Call) (page string) {
 	return "saga?name=checkout&id=" + saga.ID
 }
 
+func (s *site) wantParts(page string, parts ...string) {
+	s.Helper()
+	for _, part := range parts {
+		if !strings.Contains(page, part) {
+			s.Errorf("the page lacks %q:\n%s", part, page)
+		}
+	}
+}
+
 func (s *site) wantNone(page string, parts ...string) {
 	s.Helper()
 	for _, part := range parts {
@@ -129,7 +138,7 @@ func TestSagasAreRetriedByCause(t *testing.T) {
 		other := stuck("other", "closed")
 		page := s.get("sagas", `alarm">150<`, "shelf * is &lt;b&gt;locked", `alarm">1<`)
 		confirm := s.find(page, "confirm?")
-		apply := s.find(s.get(confirm, `id="count">150<`, `name="most" value="150"`, "Back to the sagas"), "apply?")
+		apply := s.find(s.get(confirm, `id="count">150<`, `name="most" value="150"`, `href="sagas">Back<`), "apply?")
 		s.wantReadOnly("sagas", apply+"&most=150")
 		s.wantStatus(s.do("guest", "GET", confirm), http.StatusForbidden, "viewer")
 		s.wantStatus(s.do("ops", "POST", apply), http.StatusBadRequest, "no confirmed number")

@@ -76,7 +76,7 @@ func TestSchedulesOfSeveralVersions(t *testing.T) {
 		defer func() { must(s.T, bus.Stop(s.Context())) }()
 		must(s.T, old.Stop(s.Context()))
 		const run = "apply?action=run-schedule&name="
-		page := s.get("schedules", "every 1h0m0s", "badge ended", "badge active")
+		page := s.get("schedules", "every 1 h<", "badge ended", "badge active")
 		if got := s.confirmedRun(page); got != run+"sync&version=v3" {
 			s.Errorf("the page offers %s", got)
 		}

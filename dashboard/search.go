@@ -38,8 +38,8 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		q.Duration = followTime
 	}
 	period, err := parseFilter(url.Values{"from": r.Form["from"], "before": r.Form["before"]})
-	if err != nil {
-		return err
+	if r.noteMistake(err) {
+		return render(d, r, "search", searchPage{})
 	}
 	q.AddedFrom = period.AddedFrom
 	q.AddedBefore = period.AddedBefore
@@ -50,8 +50,10 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	if d.cfg.HideBody != nil {
 		q.HideBody = func(m *operator.Message) bool { return d.hidden(ctx, r, m) }
 	}
-	found, err := r.scanners(ctx).Search(ctx, q)
-	if err := cmp.Or(err, r.report(found.Failed)); err != nil {
+	found, err := r.searchFailuresFirst(ctx, q)
+	if r.noteMistake(err) {
+		return render(d, r, "search", searchPage{})
+	} else if err != nil {
 		return err
 	}
 	if isOneMessage(found) {
@@ -70,6 +72,37 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	r.markRunning(ctx, p.Table.Rows)
 	d.addPreviews(ctx, r, p.Table.Rows, q.Text)
 	return render(d, r, "search", p)
+}
+
+// searchFailuresFirst puts the failed and retrying matches first. If the first page leaves older messages
+// unread, it also searches those states alone, which reaches much further back.
+func (r *request) searchFailuresFirst(ctx context.Context, q operator.Search) (operator.Matches, error) {
+	services := r.scanners(ctx)
+	found, err := services.Search(ctx, q)
+	if err := cmp.Or(err, r.report(found.Failed)); err != nil {
+		return found, err
+	}
+	q.States = []operator.State{operator.Failed, operator.Retrying}
+	if q.After == "" && found.Next != "" {
+		services = slices.DeleteFunc(services, func(op *operator.Operator) bool { return r.isUnavailable(named(r.services, op.Service())) })
+		failures, err := services.Search(ctx, q)
+		if err := cmp.Or(err, r.report(failures.Failed)); err != nil {
+			return found, err
+		}
+		for _, m := range failures.Messages {
+			if !slices.ContainsFunc(found.Messages, func(seen operator.Match) bool { return seen.ID == m.ID }) {
+				found.Messages = append(found.Messages, m)
+			}
+		}
+	}
+	rank := func(m operator.Match) int {
+		if slices.Contains(q.States, m.State) {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(found.Messages, func(a, b operator.Match) int { return rank(a) - rank(b) })
+	return found, nil
 }
 
 // isOneMessage reports whether a search has found the rows of one message by its id, and nothing else.

@@ -132,15 +132,19 @@ func (r *request) isUnavailable(s *service) bool {
 type pageFunc func(context.Context, *request) error
 
 // inService wraps a page that reads one service, so that it fails soon if the database is locked.
-func inService(serve pageFunc) pageFunc {
+func (d *Dashboard) inService(serve pageFunc) pageFunc {
 	return func(ctx context.Context, r *request) error {
 		switch {
 		case r.service != nil:
 			return r.service.op.Watch(ctx, func(ctx context.Context) error { return serve(ctx, r) })
 		case r.page == "message":
 			return r.redirect(link("search", "q", r.Form.Get("id")))
+		case r.page == "saga":
+			return r.openSaga(ctx)
+		case len(r.services) == 1:
+			return r.redirect(query(r.Form).Link(r.page, "service", r.services[0].Name))
 		}
-		return r.redirect(query(r.Form).Link(r.page, "service", r.services[0].Name))
+		return d.chooseService(ctx, r)
 	}
 }
 
@@ -176,6 +180,18 @@ func readSelected[T any](ctx context.Context, r *request, read func(context.Cont
 	return values, r.report(failed)
 }
 
+// mergePages returns one page of several services' rows, whose ids sort by time. It also returns the id after
+// which the next page begins, if there is one. Services that share tables have the same rows, which appear once.
+func mergePages[T any](pages [][]T, id func(T) string) (rows []T, next string) {
+	rows = slices.Concat(pages...)
+	slices.SortStableFunc(rows, func(a, b T) int { return strings.Compare(id(b), id(a)) })
+	rows = slices.CompactFunc(rows, func(a, b T) bool { return id(a) == id(b) })
+	if len(rows) <= pageSize {
+		return rows, ""
+	}
+	return rows[:pageSize], id(rows[pageSize-1])
+}
+
 // report marks services as unavailable on the page. It returns the error if the request has no other.
 func (r *request) report(failed []operator.ServiceError) error {
 	for _, f := range failed {
@@ -184,6 +200,7 @@ func (r *request) report(failed []operator.ServiceError) error {
 		}
 	}
 	r.unavailable = append(r.unavailable, failed...)
-	slices.SortFunc(r.unavailable, func(a, b operator.ServiceError) int { return strings.Compare(a.Service, b.Service) })
+	slices.SortStableFunc(r.unavailable, func(a, b operator.ServiceError) int { return strings.Compare(a.Service, b.Service) })
+	r.unavailable = slices.CompactFunc(r.unavailable, func(a, b operator.ServiceError) bool { return a.Service == b.Service })
 	return nil
 }

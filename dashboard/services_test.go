@@ -114,7 +114,7 @@ func TestOneSearchLeadsToTheFlowThroughAllServices(t *testing.T) {
 		s.open("POST", s.find(confirmation, "apply?")+"&most=2", `id="count">2<`, "finished")
 		s.get("failures", "No permanent failures here")
 		s.get("audit?service=shipping", "ops (dashboard)")
-		s.get("audit", "No changes yet", "messages?service=shop")
+		s.get("audit?service=shop", "No changes yet", "messages?service=shop")
 		s.wantStatus(s.do("ops", "POST", "apply?action=delete&state=succeeded&most=all"), http.StatusBadRequest, "a change without a service")
 	})
 }

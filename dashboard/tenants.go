@@ -12,14 +12,19 @@ import (
 const tenantScanTime = 300 * time.Millisecond
 
 type tenantsPage struct {
+	Services []serviceTenants
+	Box      string
+}
+
+type serviceTenants struct {
 	operator.Tenants // without a Header, the page asks for one
 
-	Box string
+	Service string
 }
 
 // Amount marks a count as a lower bound if not all messages were read.
-func (p tenantsPage) Amount(count int) operator.Amount {
-	return operator.Amount{Count: count, More: p.Partial}
+func (s serviceTenants) Amount(count int) operator.Amount {
+	return operator.Amount{Count: count, More: s.Partial}
 }
 
 func (d *Dashboard) tenants(ctx context.Context, r *request) error {
@@ -27,13 +32,20 @@ func (d *Dashboard) tenants(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	op, p := r.service.op, tenantsPage{Box: f.Box.String()}
-	if !r.Form.Has("exact") {
-		op = op.WithScanTime(tenantScanTime)
-	}
-	if p.Tenants, err = op.Tenants(ctx, f); err != nil && !errors.Is(err, operator.ErrNoTenantHeader) {
+	services, err := readSelected(ctx, r, func(ctx context.Context, s *service) (serviceTenants, error) {
+		op := s.op
+		if !r.Form.Has("exact") {
+			op = op.WithScanTime(tenantScanTime)
+		}
+		tenants, err := op.Tenants(ctx, f)
+		if err != nil && !errors.Is(err, operator.ErrNoTenantHeader) {
+			return serviceTenants{}, err
+		}
+		tenants.Backlogs = tenants.Backlogs[:min(len(tenants.Backlogs), pageSize)]
+		return serviceTenants{tenants, s.Name}, nil
+	})
+	if err != nil {
 		return err
 	}
-	p.Backlogs = p.Backlogs[:min(len(p.Backlogs), pageSize)]
-	return render(d, r, "tenants", p)
+	return render(d, r, "tenants", tenantsPage{services, f.Box.String()})
 }

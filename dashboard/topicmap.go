@@ -23,6 +23,8 @@ type mapPage struct {
 	Boxes        []*mapBox
 	Lines        []mapLine
 	Height       int
+	// Incomplete means that a service is unavailable, so a topic without subscribers may have some.
+	Incomplete bool
 }
 
 // ViewHeight includes the headings of the columns.
@@ -59,7 +61,9 @@ func (d *Dashboard) topicMap(ctx context.Context, r *request) error {
 	if err := r.report(failed); err != nil {
 		return err
 	}
-	return render(d, r, "map", drawMap(topics))
+	p := drawMap(topics)
+	p.Incomplete = len(failed) > 0
+	return render(d, r, "map", p)
 }
 
 func drawMap(topics []operator.Topic) mapPage {

@@ -163,6 +163,10 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 	if err != nil {
 		return err
 	}
+	commands, err := c.refusedCommands(ctx, f.Box, listed)
+	if err != nil {
+		return err
+	}
 	overtaken, err := c.overtaken(ctx, f.Box, page.Rows)
 	if err != nil {
 		return err
@@ -183,6 +187,9 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 			c.leave(row.ID, ErrExpired)
 		case a == storage.Requeue && givenUp(row) && len(f.IDs) == 0 && f.MessageID+f.Cause == "":
 			c.leave(row.ID, ErrGivenUp)
+		case commands[row.ID.String()] != "":
+			c.leave(row.ID, ErrSagaCommand)
+			c.counted.exclude(row)
 		case overtaken[row.ID] != nil:
 			c.leave(row.ID, overtaken[row.ID])
 			c.counted.exclude(row)

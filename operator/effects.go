@@ -40,7 +40,7 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 				return nil, err
 			}
 			found = append(found, effects...)
-			if deleted {
+			if deleted || t.groups[o.service].removedAt.After(w.from) {
 				t.mu.Lock()
 				inboxes = append(inboxes, window{cause: w.cause, box: Received, from: w.from})
 				t.mu.Unlock()
@@ -82,7 +82,7 @@ func mayPublish(instances []Instance) bool {
 }
 
 // windowsIn returns the times at which a service handled the steps. Those of a group without
-// an inbox are known only from the rows of other databases.
+// an inbox, or whose row was deleted, are known only from the other rows.
 func windowsIn(service string, steps []*Step) (windows []window) {
 	for _, s := range steps {
 		for _, d := range s.Deliveries {
@@ -90,7 +90,7 @@ func windowsIn(service string, steps []*Step) (windows []window) {
 			case d.Service != service:
 			case m != nil:
 				windows = append(windows, window{s.MessageID, Published, m.AddedAt, m.ended()})
-			case (d.BrokerRetry || len(d.Caused) > 0) && !s.sent().IsZero():
+			case (d.BrokerRetry || len(d.Caused) > 0 || s.wasSent()) && !s.sent().IsZero():
 				windows = append(windows, window{cause: s.MessageID, box: Published, from: s.sent()})
 			}
 		}
@@ -105,6 +105,8 @@ func (m *Message) ended() time.Time {
 	}
 	return m.SucceededAt
 }
+
+func (s *Step) wasSent() bool { return s.Published == nil || s.Published.State == Succeeded }
 
 // sent estimates the earliest time at which a group can have got the message.
 func (s *Step) sent() time.Time {
@@ -128,6 +130,19 @@ func (o *Operator) hasDeletedSent(ctx context.Context, at time.Time) (bool, erro
 	}
 	l, err := o.store.List(ctx, Filter{Box: Published, States: []State{Succeeded}}, storage.Page{Limit: 1, Oldest: true})
 	return l.Next == 0 && len(l.Rows) == 0 || len(l.Rows) > 0 && l.Rows[0].AddedAt.After(at), err
+}
+
+// lastRemoval returns the latest time at which an operator can have deleted or erased messages, or zero.
+func (o *Operator) lastRemoval(ctx context.Context) (time.Time, error) {
+	const examined = 50
+	entries, err := o.Audit(ctx, "", examined)
+	for i, e := range entries {
+		removes := (e.Action == ActionDelete || e.Action == ActionErase) && e.Result.Done > 0
+		if removes || i == examined-1 {
+			return e.UpdatedAt, nil
+		}
+	}
+	return time.Time{}, err
 }
 
 // scan searches a window. If it has an end, the scan starts there, because the attempt that

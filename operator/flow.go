@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/transport"
@@ -17,6 +18,8 @@ type Flow struct {
 	Root *Step `json:"root"`
 	// Partial means that a bound was reached, so there may be more causes or effects.
 	Partial bool `json:"partial,omitempty"`
+	// Removed means that an operator may have deleted or erased some of its messages, so steps may be missing.
+	Removed bool `json:"removed,omitempty"`
 	// Failed lists the services that could not be read.
 	Failed []ServiceError `json:"failed,omitempty"`
 }
@@ -89,6 +92,9 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 			}
 		}
 	}
+	for _, g := range t.groups {
+		t.flow.Removed = t.flow.Removed || g.removedAt.After(t.began)
+	}
 	return t.flow, nil
 }
 
@@ -111,6 +117,7 @@ type tracer struct {
 	services Services
 	flow     Flow
 	steps    map[string]*Step // by message id
+	began    time.Time        // when the oldest of their rows was added
 	// published has the outbox rows that a scan has found, which need no lookup in every service.
 	published map[string]*Message
 
@@ -123,6 +130,7 @@ type serviceGroups struct {
 	instances []Instance
 	stopped   []metadata.KnownGroup
 	pauses    []Pause
+	removedAt time.Time // see lastRemoval
 }
 
 func (g serviceGroups) addPause(d *Delivery) {
@@ -189,6 +197,7 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 		return rows, err
 	}) {
 		r.of.add(r.Message)
+		t.began = earlier(t.began, r.AddedAt)
 	}
 	for _, step := range steps {
 		step.nameSubscriptions()
@@ -209,6 +218,10 @@ func (t *tracer) setPartial() {
 func (t *tracer) readGroups(ctx context.Context, o *Operator) (err error) {
 	var g serviceGroups
 	if g.instances, err = o.Instances(ctx); err != nil {
+		return err
+	}
+	g.instances = WithoutSilent(g.instances)
+	if g.removedAt, err = o.lastRemoval(ctx); err != nil && !errors.Is(err, ErrNoMetadata) {
 		return err
 	}
 	if g.stopped, err = o.stoppedGroups(ctx, g.instances); err != nil {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/saga/sagastate"
-	"github.com/capbus/gocap/storage"
 )
 
 // Name is something other than a message that a search has found.
@@ -101,9 +100,8 @@ const sagaSample = 20
 
 // findSagas looks for a run, and for a business id under the given names.
 func (o *Operator) findSagas(ctx context.Context, text string, names []string) (found []*sagastate.Saga) {
-	if _, err := storage.ParseID(text); err == nil {
-		found, _ = o.Sagas(ctx, SagaFilter{After: text + "0", Limit: 1}) // the run itself comes first
-		found = slices.DeleteFunc(found, func(s *sagastate.Saga) bool { return s.Run != text })
+	if s, err := o.SagaOfRun(ctx, text); err == nil {
+		found = append(found, s)
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {

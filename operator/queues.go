@@ -26,6 +26,7 @@ func (set groupSet) addQueues(instances []Instance) {
 				g.BrokerBacklog = new(0)
 			}
 			*g.BrokerBacklog += *depths[i].Backlog
+			g.BrokerMeasuredAt = earlier(g.BrokerMeasuredAt, depths[i].MeasuredAt)
 		}
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 	"time"
-
-	"github.com/capbus/gocap/internal/metadata"
 )
 
 // MarkRunning sets Running in those messages that are being sent or handled. It ignores the messages of other services.
@@ -29,14 +27,11 @@ func (o *Operator) markRunning(instances []Instance, messages []*Message) {
 		if o.mayBeRunning(m) {
 			m.Running = slices.ContainsFunc(instances, func(in Instance) bool {
 				_, found := in.runningSince(m)
-				return found && in.isCurrent()
+				return found
 			})
 		}
 	}
 }
-
-// isCurrent is false for the report of a crashed instance that has attempts, because a live one renews that at each interval.
-func (in Instance) isCurrent() bool { return time.Since(in.ReportedAt) < 3*metadata.SyncInterval }
 
 // runningSince returns the start of the reported attempt of a message, unless the message shows that it has failed since.
 func (in Instance) runningSince(m *Message) (since time.Time, found bool) {

@@ -26,6 +26,8 @@ const (
 	RunNotStored RunOutcome = "not in the inbox"
 	// RunNotInView means that no database in view has the message or a running subscriber with an inbox.
 	RunNotInView RunOutcome = "consumer's database not in view"
+	// RunUnknown replaces RunNotInView while the database of a possible consumer is unavailable.
+	RunUnknown RunOutcome = "unknown"
 )
 
 // ScheduleRun is the result of one message of a schedule in one subscription.
@@ -59,7 +61,7 @@ func (h ScheduleHistory) Failing() bool {
 		case r.Outcome == RunSkipped:
 		case succeeded != "" && r.MessageID != succeeded:
 			return false
-		case m == nil || r.Outcome == RunNotStored || r.Outcome == RunNotInView:
+		case m == nil || r.Outcome == RunNotStored || r.Outcome == RunNotInView || r.Outcome == RunUnknown:
 			return expired
 		case m.State == Failed || m.State == Retrying || m.Expired && m.Attempts > 0:
 			return true
@@ -92,6 +94,9 @@ func (o *Operator) ScheduleHistories(ctx context.Context, name string, consumers
 				if published.Outcome == RunNotInView && inbox.subscribes(h.Topic) {
 					published.Outcome = RunNotStored
 				}
+			}
+			if published.Outcome == RunNotInView && len(failed) > 0 {
+				published.Outcome = RunUnknown
 			}
 			if len(runs) == 0 {
 				runs = append(runs, published)

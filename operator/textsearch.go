@@ -2,6 +2,7 @@ package operator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -25,6 +26,8 @@ type Search struct {
 	After string
 	// AddedFrom and AddedBefore limit the scans, as in Filter. Ids, timers and names are found regardless of them.
 	AddedFrom, AddedBefore time.Time
+	// States limits the scans of headers and bodies. Defaults to all states.
+	States []State
 	// Duration is how long to go on with older messages while few match. Defaults to one bounded
 	// scan of each box.
 	Duration time.Duration
@@ -134,7 +137,7 @@ func (s Services) Search(ctx context.Context, q Search) (Matches, error) {
 	if !q.AddedBefore.IsZero() && !q.AddedFrom.Before(q.AddedBefore) {
 		err = fmt.Errorf("the time range must begin before its end, %s", q.AddedBefore.Format(time.RFC3339))
 	}
-	if err != nil {
+	if err := errors.Join(err, (&Filter{Box: Received, States: q.States}).Validate()); err != nil {
 		return Matches{}, fmt.Errorf("operator: search: %w: %w", ErrInvalid, err)
 	}
 	all := Matches{cursors: cursors{}}
@@ -211,8 +214,8 @@ func (q Search) scans(box Box, encrypted *int) []scan {
 		body.BodyWord = pattern.Word()
 	}
 	return append(scans,
-		scan{"header", Filter{Box: box}, header, func(m *Message) Match { return Match{Message: m, Field: q.matchHeader(m)} }},
-		scan{"body", Filter{Box: box}, body, func(m *Message) Match {
+		scan{"header", Filter{Box: box, States: q.States}, header, func(m *Message) Match { return Match{Message: m, Field: q.matchHeader(m)} }},
+		scan{"body", Filter{Box: box, States: q.States}, body, func(m *Message) Match {
 			switch {
 			case q.matchHeader(m) != "":
 				return Match{}

@@ -16,7 +16,7 @@ import (
 type Topic struct {
 	Name       string `json:"name"` // a pattern if no known topic matches a subscription
 	Publishers []Link `json:"publishers"`
-	// Subscribers is empty if no service subscribes to the topic.
+	// Subscribers is empty if none of the services that could be read subscribes to the topic.
 	Subscribers []Link `json:"subscribers"`
 }
 
@@ -101,6 +101,7 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 	if err != nil {
 		return nil, err
 	}
+	instances = WithoutSilent(instances)
 	seen := map[topicLink]bool{}
 	add := func(topic string, l Link) {
 		l.Service = o.service

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -152,11 +153,22 @@ func (w *world) operator(bus *cap.Bus) *operator.Operator {
 	return op
 }
 
-// repeatMessages delivers every command and reply once more, past the inbox.
+// repeatMessages delivers every command and reply once more, past the inbox. It goes to the storage, because
+// an operator refuses the commands that a participant must reject.
 func (w *world) repeatMessages() {
 	w.Helper()
 	for _, bus := range []*cap.Bus{w.other, w.coordinator} {
-		_, err := w.operator(bus).RequeueMatching(w.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Succeeded, operator.Failed}}, operator.Bulk{})
+		store := bus.Options().Storage
+		finished := storage.Filter{Box: storage.Inbox, States: []storage.State{storage.StateSucceeded, storage.StateFailed}}
+		l, err := store.List(w.Context(), finished, storage.Page{Limit: storage.MaxPage})
 		w.must(err)
+		for _, row := range l.Rows {
+			finished.IDs = append(finished.IDs, row.ID)
+		}
+		if len(finished.IDs) > 0 {
+			_, err = store.Change(w.Context(), storage.Requeue, finished)
+			w.must(err)
+			bus.Wake()
+		}
 	}
 }

@@ -25,9 +25,11 @@ func (s stories) repair(t *testing.T) {
 		}
 	}
 	await("/dashboard/failures", "the mail server refused")
+	await("/status", `"broken":true`)
 	await("/dashboard/map", "1 failed")
 	_, failures := p.request(t, http.MethodGet, "/dashboard/failures", "")
 	await("/dashboard/"+html.UnescapeString(regexp.MustCompile(`message\?[^"]+`).FindString(failures)), ">layout<") // in the flow
 	p.request(t, http.MethodPost, "/dashboard/apply?action=retry&most=1", "")
 	await("/dashboard/messages?state=succeeded&group=mail", "newsletter.rendered")
+	await("/status", `"broken":false`)
 }

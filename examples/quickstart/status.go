@@ -25,6 +25,7 @@ type monitor struct {
 type report struct {
 	Started  time.Time `json:"started"` // this process
 	Crash    bool      `json:"crash"`
+	Broken   bool      `json:"broken"` // the newsletter waits for its repair
 	Tables   tables    `json:"tables"`
 	Messages []message `json:"messages"`
 	Products []product `json:"products"`
@@ -78,6 +79,10 @@ func (m monitor) show(w http.ResponseWriter, r *http.Request) error {
 		(SELECT count(*) FROM cap_received WHERE name LIKE 'product.%') AS received,
 		(SELECT count(*) FROM cap_received WHERE name LIKE 'product.%' AND status = @done) AS handled`,
 		map[string]any{"done": storage.Succeeded}).Scan(&out.Tables).Error
+	if err != nil {
+		return err
+	}
+	err = db.Raw(`SELECT count(*) > 0 FROM cap_received WHERE name LIKE 'newsletter.%' AND status = ?`, storage.Failed).Scan(&out.Broken).Error
 	if err != nil {
 		return err
 	}

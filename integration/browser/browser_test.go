@@ -87,9 +87,19 @@ func (b *tab) follow(selector, text string) {
 
 func (b *tab) see(selector, text string) {
 	b.t.Helper()
-	testwait.Eventually(b.t, selector+" shows "+text, func() bool {
-		return strings.Contains(b.MustEval(`(s) => [...document.querySelectorAll(s)].map((e) => e.textContent).join()`, selector).Str(), text)
-	})
+	testwait.Eventually(b.t, selector+" shows "+text, func() bool { return strings.Contains(b.text(selector), text) })
+}
+
+// text returns the text of the elements that match a selector.
+func (b *tab) text(selector string) string {
+	return b.MustEval(`(s) => [...document.querySelectorAll(s)].map((e) => e.textContent).join()`, selector).Str()
+}
+
+func (b *tab) wantNo(selector, text string) {
+	b.t.Helper()
+	if got := b.text(selector); strings.Contains(got, text) {
+		b.t.Errorf("%s shows %q: %s", selector, text, got)
+	}
 }
 
 // inspect checks the page at the widths of a phone and a desktop. GOCAP_SCREENSHOTS

@@ -53,6 +53,11 @@ func TestAnEditChangesOnlyWhatWasTyped(t *testing.T) { //nolint:paralleltest // 
 	b.see("#diff del", "wrong,EUT")
 	b.see("#diff ins", "账户/7,EUR")
 	b.inspect("edit-difference")
+	b.leave(func() { b.MustEval(`() => history.back()`) })
+	if text := b.MustElement("textarea").MustProperty("value").Str(); !strings.Contains(text, "账户/7") {
+		t.Fatalf("the browser's Back has lost the edit: %q", text)
+	}
+	b.follow("main button", "Show the difference")
 	b.follow("main button", "Confirm")
 	b.see("#edited", "An operator has edited")
 	handled.Wait(t, 1)

@@ -37,6 +37,9 @@ func (a *app) flowCommand() *cobra.Command {
 			if flow.Partial {
 				a.notef("The search reached a limit, so there may be more causes or effects.")
 			}
+			if flow.Removed {
+				a.notef("An operator may have deleted or erased messages of this flow, so steps may be missing.")
+			}
 			return nil
 		}),
 	}

@@ -102,7 +102,11 @@ func describeInstance(in operator.Instance) string {
 	if in.Unreported {
 		return "(does not report)"
 	}
-	return fmt.Sprintf("%s on %s, pid %d", in.Program, in.Host, in.PID)
+	name := fmt.Sprintf("%s on %s, pid %d", in.Program, in.Host, in.PID)
+	if in.Silent {
+		return name + " (silent)"
+	}
+	return name
 }
 
 func describePause(p *operator.Pause) string {

@@ -43,6 +43,9 @@ const stepsPerEntry = 12
 // Steps maps the start of each step, in Unix seconds, to its counts.
 type Steps map[int64]Counts
 
+// stepName names the entry of an instance for the period that begins at a time in Unix seconds.
+func stepName(start int64, instance string) string { return fmt.Sprintf("%012d %s", start, instance) }
+
 // Read sums the history of all instances.
 func (s Series) Read(ctx context.Context, store storage.Storage) (Steps, error) {
 	entries, err := Open[Steps](store, s.kind).All(ctx)
@@ -93,7 +96,7 @@ func (r *Recorder) Add(now time.Time, c Counts) {
 // Flush stores what has changed. After an error, the next call tries again.
 func (r *Recorder) Flush(ctx context.Context) error {
 	for start := range r.unsaved {
-		if err := r.table.Put(ctx, fmt.Sprintf("%012d %s", start, r.instance), r.entries[start], r.retention()); err != nil {
+		if err := r.table.Put(ctx, stepName(start, r.instance), r.entries[start], r.retention()); err != nil {
 			return err
 		}
 		delete(r.unsaved, start)

@@ -2,8 +2,9 @@ package metadata
 
 import (
 	"context"
-	"fmt"
+	"encoding/json"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -70,7 +71,7 @@ func (r Rates) Flush(ctx context.Context, store storage.Storage, instance string
 		if ended.Sub(time.Unix(start, 0)) < RatesStep {
 			continue
 		}
-		if err := Open[Rates](store, ratesKind).Put(ctx, fmt.Sprintf("%012d %s", start, instance), Rates{start: l}, RatesLength); err != nil {
+		if err := Open[Rates](store, ratesKind).Put(ctx, stepName(start, instance), Rates{start: l}, RatesLength); err != nil {
 			return err
 		}
 		delete(r, start)
@@ -88,4 +89,31 @@ func ReadRates(ctx context.Context, store storage.Storage) (Rates, error) {
 		}
 	}
 	return sum, err
+}
+
+// MissingSteps returns the starts of the recent steps in which an instance has handled messages, and for which it
+// has stored no rates. A crash loses the current step, but only seconds of Live. The current step is always missing.
+func MissingSteps(ctx context.Context, store storage.Storage) (map[int64]bool, error) {
+	rates, err := store.Entries(ctx, storage.EntryQuery{Kind: ratesKind, Limit: MaxEntries})
+	if err != nil {
+		return nil, err
+	}
+	stored := map[string]bool{}
+	for _, e := range rates {
+		stored[e.Name] = true
+	}
+	live, err := store.Entries(ctx, storage.EntryQuery{Kind: Live().kind, Limit: MaxEntries})
+	missing := map[int64]bool{}
+	for _, e := range live {
+		var steps Steps
+		_ = json.Unmarshal(e.Value, &steps) // Series.Read reports a damaged entry
+		_, instance, _ := strings.Cut(e.Name, " ")
+		for at, c := range steps {
+			start := time.Unix(at, 0).Truncate(RatesStep).Unix()
+			if c.Handled > 0 && !stored[stepName(start, instance)] {
+				missing[start] = true
+			}
+		}
+	}
+	return missing, err
 }

@@ -230,3 +230,29 @@ func TestTopicsMatchWildcardsAndPrefixesBeforeTheFirstMessage(t *testing.T) {
 		}
 	})
 }
+
+func TestAFlowSurvivesTheDeletionOfARowInItsMiddle(t *testing.T) {
+	t.Parallel()
+	for box, want := range map[operator.Box]string{
+		operator.Received:  "order.placed@orders[billing:none order.paid@billing[mail:succeeded][shipping:failed]][mail:succeeded]",
+		operator.Published: "order.placed@orders[billing:succeeded order.paid@[mail:succeeded][shipping:failed]][mail:succeeded]",
+	} {
+		inShop(t, func(s *shop) {
+			s.open()
+			s.place(order{ID: 294}) // the outbox keeps an older message
+			id := s.place(order{ID: 295})
+			billing := s.services[1]
+			newest, err := billing.List(s.Context(), operator.Filter{Box: box}, operator.Page{Limit: 1})
+			must(s.T, err)
+			_, err = billing.Delete(s.Context(), box, newest.Messages[0].ID)
+			must(s.T, err)
+			if !s.wantFlow(id, want).Removed {
+				t.Errorf("the flow does not note the deletion in %s", box)
+			}
+			time.Sleep(time.Second)
+			if later, err := s.services.Flow(s.Context(), s.place(order{ID: 296})); err != nil || later.Removed {
+				t.Errorf("a later flow: %+v, %v", later, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,65 @@
+package dashboard_test
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+)
+
+func TestAMistakeIsShownInItsForm(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		const workers = "apply?action=set-workers&group=mail&subscriber=order.placed&workers=7&reason=sale"
+		for _, c := range []struct{ method, target, mistake, kept string }{
+			{http.MethodPost, workers + "&hours=9000", "at most 8760", `value="9000"`},
+			{http.MethodGet, "sagas?id=17", "so give both", `name="id" value="17"`},
+			{http.MethodGet, "messages?tenant=acme", "name the tenant header", `name="tenant" value="acme"`},
+			{http.MethodGet, "search?q=x&from=2026-02-01&before=2026-01-01", "before", `value="2026-02-01"`},
+		} {
+			w := s.do("ops", c.method, c.target)
+			s.wantStatus(w, http.StatusBadRequest, c.target)
+			s.wantParts(w.Body.String(), `id="mistake"`, c.mistake, c.kept)
+		}
+		s.wantStatus(s.do("ops", http.MethodPost, "apply?action=pause&group=mail&reason=+%09"), http.StatusBadRequest, "a blank reason")
+		s.get("audit", "No changes yet")
+	})
+}
+
+func TestFiltersIgnoreSurroundingSpaces(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		id := s.publish(order{Error: "declined"})
+		s.get(s.find(s.get("messages?state=failed&topic=+order.placed+&group=billing%09", id), "confirm?action=retry"), `id="count">1<`)
+		s.wantAbsent("messages?topic=+", "Erase all")
+	})
+}
+
+func TestBulkButtonsDependOnTheFilter(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{}, cap.WithDelay(time.Hour))
+		for range 50 {
+			s.publish(order{})
+		}
+		time.Sleep(10 * time.Second)
+		page := s.get("messages?box=published&topic=order.placed", "Give up all")
+		s.wantNone(page, "badge delayed")
+		s.get(s.find(page, "confirm?action=run-now"), `id="count">1<`, "badge delayed")
+		s.wantAbsent("messages?box=published&state=succeeded", "Give up all", "Run all now")
+	})
+}
+
+func TestAConfirmationShowsItsMessages(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		var ids []string
+		for i := range int64(7) {
+			ids = append(ids, s.publish(order{ID: 7770 + i, Error: "declined"}))
+		}
+		s.wantNone(s.get("confirm?action=retry&group=billing", ids[0], ids[4], "order.placed", "declined", ":7770", "and 2 more"), ids[5])
+		row := s.failedIn("billing")[6].ID
+		s.wantNone(s.get("confirm?action=delete&ticked=1&id="+row, ids[6], ":7776"), ">"+row)
+	})
+}

@@ -1,0 +1,134 @@
+package dashboard_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func TestASilentInstanceIsMarkedAndCountsNowhere(t *testing.T) {
+	t.Parallel()
+	for calls, silentAfter := range []time.Duration{40 * time.Second, 15 * time.Second} {
+		inSite(t, func(s *site) {
+			sub := operator.Subscription{Group: "g", Name: "s", Topic: "report.due", Concurrency: 2}
+			call := operator.Running{MessageID: "hanging", Group: "g", Subscriber: "s", Since: time.Now().Add(-time.Minute)}
+			s.addReport("crashed", operator.Instance{
+				Host: "web-2", PID: 7, ReportedAt: time.Now(), Subscriptions: []operator.Subscription{sub}, Problems: []string{"a stall"}, Notes: []string{"a note"},
+				Running: []operator.Running{call}[:calls], RunningCount: calls, States: []operator.SubscriptionState{{SubscriptionID: sub.ID(), Workers: 2, BreakerOpen: time.Now()}},
+			})
+			time.Sleep(silentAfter - time.Second)
+			s.wantAbsent("instances", "silent")
+			s.get("subscriptions", "breaker open")
+			time.Sleep(time.Second)
+			s.wantText(s.get("instances"), "web-2 silent")
+			s.get("", "Needs attention", "web-2 (PID 7) has stopped reporting.")
+			for _, page := range []string{"", "instances", "subscriptions", "map"} {
+				s.wantAbsent(page, "hanging", "longest running call", "breaker open", "a stall", "a note", "report.due</span> ·")
+			}
+		})
+	}
+}
+
+func TestNumbersOfCallsAndWorkersCanBeTrue(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		sub := operator.Subscription{Group: "g", Name: "s", Concurrency: 2}
+		s.addReport("lowered", operator.Instance{
+			Subscriptions: []operator.Subscription{sub}, ReportedAt: time.Now(), Running: make([]operator.Running, operator.MaxRunning), RunningCount: 46,
+			States: []operator.SubscriptionState{{SubscriptionID: sub.ID(), Workers: 2, Busy: 46}},
+		})
+		s.get("subscriptions", "46 of 46 workers busy")
+		s.get("instances", "not listed: 26")
+		s.get("", "not listed: 41")
+	})
+}
+
+func TestARateIsIncompleteAfterACrash(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		for range 30 {
+			s.publish(order{})
+		}
+		time.Sleep(75 * time.Second)
+		s.wantNone(s.get("subscriptions", `class="chart b">30<`), "incomplete")
+
+		crashed := metadata.NewRecorder(metadata.Live(), s.store, "crashed")
+		crashed.Add(time.Now().Add(-30*time.Second), metadata.Counts{Handled: 200})
+		must(t, crashed.Flush(s.Context()))
+		s.get("subscriptions", `class="chart b">30&#43;<`, "The rates are incomplete")
+
+		for range 30 {
+			s.publish(order{})
+		}
+		time.Sleep(time.Minute)
+		s.wantAbsent("subscriptions", "incomplete")
+	})
+}
+
+func TestAGroupShowsWhatWaitsInTheBroker(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.addReport("paused", operator.Instance{Queues: []operator.QueueDepth{{Group: "g", Backlog: new(500), MeasuredAt: time.Now().Add(-12 * time.Second)}}})
+		s.wantText(s.get("subscriptions"), "In the broker 500 · measured 12 s ago")
+	})
+}
+
+func TestWhatAnUnavailableServiceMayHaveIsUnknown(t *testing.T) {
+	t.Parallel()
+	inServices(t, dashboard.Config{}, func(s *site, locked *atomic.Bool) {
+		own := s.bus.Options()
+		scheduler, err := cap.New(cap.Options{
+			Storage: own.Storage, Transport: own.Transport, Logger: own.Logger, Registry: &subscribe.Registry{},
+			Schedules: []cap.Schedule{{Name: "pack", Every: 90 * time.Minute, Topic: "order.packed"}},
+		})
+		must(t, err)
+		must(t, scheduler.Start(s.Context()))
+		defer func() { must(t, scheduler.Stop(s.Context())) }()
+		s.open(http.MethodPost, s.confirmedRun(s.get("schedules", "every 1 h 30 min", " UTC</time><small>in ")))
+		s.get("schedules", "badge failed")
+
+		locked.Store(true)
+		s.wantNone(s.get("map", "subscribers unknown", `data-refresh-seconds="5"`), "no subscriber", "No service shown here subscribes")
+		s.wantNone(s.get("schedules", "badge unknown"), "not in view")
+		s.get("failures", "The other services have no permanent failures")
+		for _, target := range []string{"messages", "sagas", "schedules", "tenants", "audit"} {
+			if page := s.get(target); strings.Count(page, "shipping is unavailable") != 1 {
+				t.Errorf("%s does not mark the service once:\n%s", target, page)
+			}
+		}
+		w := s.do("ops", http.MethodGet, "audit?service=shipping")
+		s.wantStatus(w, http.StatusServiceUnavailable, "the locked service's page")
+		s.wantParts(w.Body.String(), `data-refresh-seconds="5"`)
+	})
+}
+
+func TestAFlowRefreshesUntilItsLastStepHasFinished(t *testing.T) {
+	t.Parallel()
+	var fixed atomic.Bool
+	inSiteWith(t, []subscribe.Subscription{
+		subscribe.To("order.placed", func(ctx context.Context, o order) error { return cap.Publish(ctx, nil, "order.packed", o) }, subscribe.Group("packing")),
+		subscribe.To("order.packed", func(context.Context, order) error {
+			if !fixed.Load() {
+				return subscribe.RetryAfter(time.Minute, errors.New("no carrier"))
+			}
+			return nil
+		}, subscribe.Group("labels")),
+	}, func(s *site) {
+		page := "message?box=published&id=" + s.publish(order{})
+		time.Sleep(10 * time.Second)
+		s.get(page, `data-refresh-seconds="5"`, "so this page refreshes")
+		fixed.Store(true)
+		time.Sleep(2 * time.Minute)
+		s.wantAbsent(page, `data-refresh-seconds="5"`, "so this page refreshes", "may be missing")
+	})
+}

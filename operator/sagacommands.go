@@ -1,0 +1,101 @@
+package operator
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/internal/metadata/sagamarker"
+	"github.com/capbus/gocap/internal/metadata/sagastore"
+	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/storage"
+)
+
+// ErrSagaCommand means that a failed message was not retried, because its participant would reject it.
+var ErrSagaCommand = errors.New("it is a failed command that only its saga can send again; " +
+	"retry or resolve the saga, or delete the message if the saga has ended")
+
+// sagaCommand has the fields of a command that select its marker and are compared with it; see docs/wire-format.md.
+type sagaCommand struct {
+	Run     string       `json:"run"`
+	Step    string       `json:"step"`
+	Op      sagastate.Op `json:"op"`
+	Retries int          `json:"retries"`
+}
+
+// SagaCommands finds those of the messages that Retry refuses with ErrSagaCommand. It returns the sagastate.Saga.Run of
+// each by its Message.ID, and ignores the messages of other services. It does not recognize encrypted commands.
+func (o *Operator) SagaCommands(ctx context.Context, messages ...*Message) (map[string]string, error) {
+	var ids []storage.ID
+	for _, m := range messages {
+		if id, err := storage.ParseID(m.ID); err == nil && m.Service == o.service && m.Box == Received.String() && m.State == Failed {
+			ids = append(ids, id)
+		}
+	}
+	runs, err := o.haltedCommands(ctx, ids)
+	if err != nil {
+		return nil, fmt.Errorf("operator: saga commands: %w", err)
+	}
+	return runs, nil
+}
+
+// refusedCommands is haltedCommands if the change would run them again.
+func (c *change) refusedCommands(ctx context.Context, box Box, ids []storage.ID) (runs map[string]string, err error) {
+	if box == Received && (c.action == ActionRetry || c.action == ActionRequeue) {
+		runs, err = c.haltedCommands(ctx, ids)
+	}
+	return runs, err
+}
+
+// haltedCommands is SagaCommands for rows of the inbox.
+func (o *Operator) haltedCommands(ctx context.Context, ids []storage.ID) (map[string]string, error) {
+	runs := map[string]string{}
+	f := Filter{Box: Received, States: []State{Failed}}
+	for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
+		for p := (storage.Page{Limit: storage.MaxPage, Content: true, BodyPart: `"valid_until"`}); ; {
+			l, err := o.store.List(ctx, f, p)
+			if err != nil {
+				return nil, err
+			}
+			for _, row := range l.Rows {
+				run, err := o.haltedRun(ctx, row.Body)
+				if err != nil {
+					return nil, err
+				}
+				if run != "" {
+					runs[row.ID.String()] = run
+				}
+			}
+			if p.After = l.Next; p.After == 0 {
+				break
+			}
+		}
+	}
+	return runs, nil
+}
+
+// haltedRun returns the run of a command that its marker keeps from running, and "" for any other body.
+func (o *Operator) haltedRun(ctx context.Context, body []byte) (string, error) {
+	var c sagaCommand
+	if isCommand := isSagaMessage(body) && json.Unmarshal(body, &c) == nil; !isCommand {
+		return "", nil
+	}
+	var found [][]byte
+	store, err := sagastore.Open(o.store)
+	if err == nil {
+		found, err = store.Sagas(ctx, storage.SagaQuery{SagaKey: sagamarker.Key(c.Run, c.Step), Limit: 1})
+	}
+	if err != nil && !errors.Is(err, storage.ErrNoSagas) {
+		return "", err
+	}
+	var m sagamarker.Marker
+	if hasMarker := len(found) > 0 && json.Unmarshal(found[0], &m) == nil; !hasMarker {
+		return "", nil
+	}
+	if retries, failed := m.Failed[c.Op]; failed && c.Retries <= retries && !m.Done(c.Op) {
+		return c.Run, nil
+	}
+	return "", nil
+}
