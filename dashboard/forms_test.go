@@ -14,7 +14,9 @@ func TestAMistakeIsShownInItsForm(t *testing.T) {
 		const workers = "apply?action=set-workers&group=mail&subscriber=order.placed&workers=7&reason=sale"
 		for _, c := range []struct{ method, target, mistake, kept string }{
 			{http.MethodPost, workers + "&hours=9000", "at most 8760", `value="9000"`},
+			{http.MethodPost, workers + "&hours=9000&lang=zh", "不超过 8760", `value="sale"`},
 			{http.MethodGet, "sagas?id=17", "so give both", `name="id" value="17"`},
+			{http.MethodGet, "sagas?id=17&lang=zh", "请同时填写", `name="id" value="17"`},
 			{http.MethodGet, "messages?tenant=acme", "name the tenant header", `name="tenant" value="acme"`},
 			{http.MethodGet, "search?q=x&from=2026-02-01&before=2026-01-01", "before", `value="2026-02-01"`},
 		} {

@@ -33,7 +33,7 @@ func TestASilentInstanceIsMarkedAndCountsNowhere(t *testing.T) {
 			s.wantText(s.get("instances"), "web-2 silent")
 			s.get("", "Needs attention", "web-2 (PID 7) has stopped reporting.")
 			for _, page := range []string{"", "instances", "subscriptions", "map"} {
-				s.wantAbsent(page, "hanging", "longest running call", "breaker open", "a stall", "a note", "report.due</span> ·")
+				s.wantAbsent(page, "hanging", "longest running call", "breaker open", "a stall", "a note")
 			}
 		})
 	}

@@ -60,11 +60,7 @@ func (o *Operator) haltedCommands(ctx context.Context, ids []storage.ID) (map[st
 				return nil, err
 			}
 			for _, row := range l.Rows {
-				run, err := o.haltedRun(ctx, row.Body)
-				if err != nil {
-					return nil, err
-				}
-				if run != "" {
+				if run := o.haltedRun(ctx, row.Body); run != "" {
 					runs[row.ID.String()] = run
 				}
 			}
@@ -76,26 +72,21 @@ func (o *Operator) haltedCommands(ctx context.Context, ids []storage.ID) (map[st
 	return runs, nil
 }
 
-// haltedRun returns the run of a command that its marker keeps from running, and "" for any other body.
-func (o *Operator) haltedRun(ctx context.Context, body []byte) (string, error) {
+// haltedRun returns the run of a command that its marker keeps from running, and "" for any other body. A user who
+// may not read the markers can still retry messages, because the participant checks the marker too.
+func (o *Operator) haltedRun(ctx context.Context, body []byte) string {
 	var c sagaCommand
-	if isCommand := isSagaMessage(body) && json.Unmarshal(body, &c) == nil; !isCommand {
-		return "", nil
-	}
-	var found [][]byte
 	store, err := sagastore.Open(o.store)
-	if err == nil {
-		found, err = store.Sagas(ctx, storage.SagaQuery{SagaKey: sagamarker.Key(c.Run, c.Step), Limit: 1})
-	}
-	if err != nil && !errors.Is(err, storage.ErrNoSagas) {
-		return "", err
+	if err != nil || !isSagaMessage(body) || json.Unmarshal(body, &c) != nil {
+		return ""
 	}
 	var m sagamarker.Marker
-	if hasMarker := len(found) > 0 && json.Unmarshal(found[0], &m) == nil; !hasMarker {
-		return "", nil
+	found, err := store.Sagas(ctx, storage.SagaQuery{SagaKey: sagamarker.Key(c.Run, c.Step), Limit: 1})
+	if err != nil || len(found) == 0 || json.Unmarshal(found[0], &m) != nil {
+		return ""
 	}
 	if retries, failed := m.Failed[c.Op]; failed && c.Retries <= retries && !m.Done(c.Op) {
-		return c.Run, nil
+		return c.Run
 	}
-	return "", nil
+	return ""
 }
