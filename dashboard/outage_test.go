@@ -3,6 +3,7 @@ package dashboard_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -11,14 +12,14 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
-	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
 func TestASilentInstanceIsMarkedAndCountsNowhere(t *testing.T) {
 	t.Parallel()
-	for calls, silentAfter := range []time.Duration{40 * time.Second, 15 * time.Second} {
+	for calls, silentAfter := range []time.Duration{45 * time.Second, 15 * time.Second} {
 		inSite(t, func(s *site) {
 			sub := operator.Subscription{Group: "g", Name: "s", Topic: "report.due", Concurrency: 2}
 			call := operator.Running{MessageID: "hanging", Group: "g", Subscriber: "s", Since: time.Now().Add(-time.Minute)}
@@ -62,9 +63,10 @@ func TestARateIsIncompleteAfterACrash(t *testing.T) {
 		time.Sleep(75 * time.Second)
 		s.wantNone(s.get("subscriptions", `class="chart b">30<`), "incomplete")
 
-		crashed := metadata.NewRecorder(metadata.Live(), s.store, "crashed")
-		crashed.Add(time.Now().Add(-30*time.Second), metadata.Counts{Handled: 200})
-		must(t, crashed.Flush(s.Context()))
+		// A crashed instance has stored its live history of that minute, but not its rates.
+		at := time.Now().Add(-30 * time.Second).Unix()
+		live := storage.Entry{Kind: "history-10s", Name: fmt.Sprintf("%012d crashed", at), Value: fmt.Appendf(nil, `{"%d":{"handled":200}}`, at)}
+		must(t, s.store.PutEntry(s.Context(), live, time.Hour))
 		s.get("subscriptions", `class="chart b">30&#43;<`, "The rates are incomplete")
 
 		for range 30 {

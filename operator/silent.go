@@ -12,7 +12,7 @@ const reportGrace = 2 * metadata.SyncInterval
 
 // isOverdue is the one rule for whether a report is current. Operator.Instances applies it.
 func (in Instance) isOverdue() bool {
-	interval := metadata.DescribeInterval
+	interval := metadata.DescribeInterval + metadata.SyncInterval // it is renewed at the first tick after that
 	if in.RunningCount > 0 {
 		interval = metadata.SyncInterval
 	}

@@ -131,8 +131,13 @@ func TestAStoppedDatabaseAmongSeveral(t *testing.T) { //nolint:paralleltest // s
 
 	harness.Must(t, server.Stop())
 	for _, c := range []struct{ page, text string }{
-		{"map", "subscribers unknown"}, {"schedules", "A service is unavailable"}, {"sagas", "order-17"},
-		{"tenants", "no tenant"}, {"audit", "run-schedule"}, {"messages", "Choose a service"}, {"failures", "Open the saga"},
+		{"map", "subscribers unknown"},
+		{"schedules", "A service is unavailable"},
+		{"sagas", "order-17"},
+		{"tenants", "no tenant"},
+		{"audit", "run-schedule"},
+		{"messages", "Choose a service"},
+		{"failures", "Open the saga"},
 	} {
 		b.visit(c.page)
 		b.see(".unavailable", "mail is unavailable")
