@@ -89,7 +89,7 @@ func TestFailuresAndMessagesStayLiveExceptUnderAnInput(t *testing.T) { //nolint:
 	b.follow("main button", "Confirm")
 	b.see("#outcome .alarm[href*=retrying]", "1")
 	b.inspectInBothLanguages("live-result")
-	b.follow("main a.button", "Failures")
+	b.follow("main a.button", "Back")
 	b.see(".empty", "being retried after an error: 1")
 	b.inspectInBothLanguages("live-retrying")
 	b.follow("nav a", "Overview")
