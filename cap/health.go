@@ -40,7 +40,7 @@ func (b *Bus) observe(e *engines) {
 	e.observed = &monitor.Engines{
 		Sending: e.sending, Outbox: append(e.otherRenewers(storage.Outbox), e.sending),
 		Handling: e.handling, Inbox: append(e.otherRenewers(storage.Inbox), e.handling),
-		Dispatcher: e.dispatcher, Unroutable: e.unroutable, Consumer: e.consumer, Extensions: e.extensions,
+		Dispatcher: e.dispatcher, Unroutable: e.unroutable, Local: e.local, Consumer: e.consumer, Extensions: e.extensions,
 		KeyOutage: b.opts.Encryption.Outage, Resumed: e.resumed, DelaySends: func(d time.Duration) { e.sender.notBefore = time.Now().Add(d) },
 	}
 	e.reporter = b.monitor.NewReporter(e.observed)

@@ -154,6 +154,5 @@ func (d *Dispatcher) onBrokerBack(ctx context.Context) {
 	for _, renewer := range d.renewers() {
 		renewer.Resume()
 	}
-	d.retry.Kick()
-	d.order.Kick()
+	d.Kick()
 }

@@ -36,8 +36,14 @@ var (
 // Flush implements cap.Bus.Flush. If ctx has no deadline, it gives up after
 // idleTimeout without a confirmed send.
 func (d *Dispatcher) Flush(ctx context.Context, idleTimeout time.Duration) error {
+	if len(d.Untaken()) > 0 {
+		d.NoticeWorkers(ctx)
+	}
 	_, bounded := ctx.Deadline()
 	err := d.flush(ctx, pollTimeout, func(idle time.Duration, _ error) bool { return !bounded && idle >= idleTimeout })
+	if d.Delegating() {
+		return nil
+	}
 	return errors.Join(err, d.unsent.report())
 }
 
@@ -102,8 +108,7 @@ func (d *Dispatcher) flush(ctx context.Context, timeout time.Duration, giveUp fu
 		if ctx.Err() == nil {
 			cause = errors.Join(err, d.breaker.cause())
 		}
-		d.retry.Kick()
-		d.order.Kick()
+		d.Kick()
 		switch {
 		case d.executor.Draining():
 			return errors.Join(errStopped, cause)
@@ -122,6 +127,9 @@ func (d *Dispatcher) flush(ctx context.Context, timeout time.Duration, giveUp fu
 // is this instance's or has no live owner. The table is asked, because the end of
 // an application's transaction is not always visible to the process.
 func (d *Dispatcher) pending(ctx context.Context, before time.Time) (bool, error) {
+	if d.Delegating() {
+		return false, nil
+	}
 	lease := d.renewer.Current()
 	if lease == nil {
 		return false, errNoLease

@@ -11,7 +11,7 @@ import (
 
 // Watch registers rows written in an open transaction. It does not block.
 func (w *Waker) Watch(wr storage.Writer, x Written) {
-	if n, ok := storage.As[storage.EndNotifier](wr); ok {
+	if n := endNotifier(wr); n != nil {
 		w.listen(n, x)
 		return
 	}
@@ -21,13 +21,18 @@ func (w *Waker) Watch(wr storage.Writer, x Written) {
 		w.scheduleFetch(x.lookup(), blindFirst, blindLast, blindFor)
 		return
 	}
-	if l, ok := storage.As[storage.EndLearner](wr); ok {
-		if n := l.Notifier(); n != nil {
-			w.listen(n, x)
-			return
-		}
-	}
 	w.watch(p, x)
+}
+
+// endNotifier returns nil unless the transaction reports its end.
+func endNotifier(w storage.Writer) storage.EndNotifier {
+	if n, ok := storage.As[storage.EndNotifier](w); ok {
+		return n
+	}
+	if l, ok := storage.As[storage.EndLearner](w); ok {
+		return l.Notifier()
+	}
+	return nil
 }
 
 func (w *Waker) watch(p storage.EndProber, x Written) {

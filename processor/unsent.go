@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // unsent remembers what a flush cannot learn from polling the outbox: which rows
@@ -24,6 +25,7 @@ type unsent struct {
 }
 
 type failedSend struct {
+	topic string
 	err   error
 	until time.Time // without another attempt by then, the row is no longer ours
 }
@@ -61,13 +63,24 @@ func (u *unsent) failed(r *engine.Row, o storage.Outcome, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if o.Kind != storage.Fail {
-		u.retries.put(r.ID, failedSend{err, time.Now().Add(o.After).Add(untakenSlack)})
+		u.retries.put(r.ID, failedSend{r.Topic, err, time.Now().Add(o.After).Add(untakenSlack)})
 		return
 	}
 	u.keys.remove(r.ID)
 	u.retries.remove(r.ID)
 	u.failures++
 	u.failure = err
+}
+
+// forgetUnroutable removes the unroutable rows of the chosen topics.
+func (u *unsent) forgetUnroutable(chosen func(topic string) bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for id, f := range u.retries.all() {
+		if errors.Is(f.err, transport.ErrUnroutable) && chosen(f.topic) {
+			u.retries.remove(id)
+		}
+	}
 }
 
 func (u *unsent) byKey() map[string][]storage.ID {

@@ -27,6 +27,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -52,7 +53,7 @@ func run(role, path, address string) (err error) {
 	var bus *cap.Bus
 	switch role {
 	case "api":
-		bus, err = newPublisher(ctx, store)
+		bus, err = startBus(ctx, store)
 	case "worker", "both":
 		bus, err = startWorkers(ctx, store, renderSlowly)
 	default:
@@ -66,7 +67,7 @@ func run(role, path, address string) (err error) {
 	} else {
 		err = serve(ctx, address, routes(Exports{db: store.ContextDB(), bus: bus}))
 	}
-	return errors.Join(err, bus.Stop(context.WithoutCancel(ctx))) // it does nothing on a bus that was not started
+	return errors.Join(err, bus.Stop(context.WithoutCancel(ctx)))
 }
 
 func openStore(path string) (*gormstore.Store, error) {
@@ -80,28 +81,24 @@ func openStore(path string) (*gormstore.Store, error) {
 	return store, nil
 }
 
-// newPublisher returns the bus of a process without workers. It is never started, because it would
-// then send the jobs to a memqueue of its own, where no handler is.
-func newPublisher(ctx context.Context, store *gormstore.Store) (*cap.Bus, error) {
-	bus, err := cap.New(cap.Options{Storage: store})
-	if err != nil {
-		return nil, err
-	}
-	return bus, bus.Migrate(ctx)
-}
-
-func startWorkers(ctx context.Context, store *gormstore.Store, render renderFunc) (*cap.Bus, error) {
+// startBus starts the bus of any process. Without subscriptions, it leaves its jobs to the workers.
+func startBus(ctx context.Context, store *gormstore.Store, subs ...subscribe.Subscription) (*cap.Bus, error) {
 	bus, err := cap.New(cap.Options{
 		Storage:          store,
 		Transport:        memqueue.New(memqueue.Config{}),
-		Subscriptions:    Exporter{db: store.ContextDB(), render: render}.Subscriptions(),
+		Subscriptions:    subs,
+		Registry:         &subscribe.Registry{},
 		DefaultGroupName: "jobs",
-		PollInterval:     100 * time.Millisecond, // how soon it finds the jobs of an API process
+		PollInterval:     100 * time.Millisecond, // on SQLite, how soon a worker finds the jobs of an API process
 	})
 	if err != nil {
 		return nil, err
 	}
 	return bus, bus.Start(ctx)
+}
+
+func startWorkers(ctx context.Context, store *gormstore.Store, render renderFunc) (*cap.Bus, error) {
+	return startBus(ctx, store, Exporter{db: store.ContextDB(), render: render}.Subscriptions()...)
 }
 
 // serve returns when ctx has ended and the running requests have finished.

@@ -59,7 +59,7 @@ func startService(t *testing.T, separate bool, render renderFunc) service {
 	bus := workers
 	if separate {
 		store = open()
-		bus, err = newPublisher(t.Context(), store)
+		bus, err = startBus(t.Context(), store)
 		must(t, err)
 		t.Cleanup(func() { must(t, bus.Stop(context.WithoutCancel(t.Context()))) })
 	}

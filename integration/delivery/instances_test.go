@@ -225,7 +225,7 @@ func TestServicesThatShareTablesButNotTheirMemqueueAreNoted(t *testing.T) {
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
 		t.Helper()
 		first := open(harness.WithSubscriptions(harness.Subscribe("order", new(harness.Journal).Handle)))
-		second := open(harness.WithSubscriptions(harness.Subscribe("mail", new(harness.Journal).Handle)), harness.WithQueue(memqueue.New(memqueue.Config{})))
+		second := open(harness.WithSubscriptions(harness.Subscribe("#", new(harness.Journal).Handle, subscribe.Group("mail"))), harness.WithQueue(memqueue.New(memqueue.Config{})))
 		noted := func() bool {
 			return strings.Contains(fmt.Sprint(first.Bus.Health(t.Context()).Notes), "shares these tables")
 		}

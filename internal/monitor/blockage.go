@@ -33,6 +33,13 @@ func (m *Monitor) BlockageNotes(ctx context.Context) (notes []string, err error)
 	return notes, err
 }
 
+// reviewUntaken stops reporting the unroutable topics that a worker in another process has begun to take.
+func (r *Reporter) reviewUntaken(ctx context.Context) {
+	if len(r.e.Dispatcher.Untaken()) > 0 {
+		r.e.Dispatcher.NoticeWorkers(ctx)
+	}
+}
+
 // rolloutWindow is how long after its start an instance expects its predecessors to end.
 const rolloutWindow = 10 * time.Minute
 

@@ -17,7 +17,9 @@ func (s *Store) Instances(ctx context.Context, b storage.Box, version string) ([
 	var live []storage.Instance
 	for _, m := range s.members {
 		if m.in.Box == b && (version == "" || m.in.Version == version) && !m.ended && s.now() < m.until {
-			live = append(live, m.in)
+			in := m.in
+			in.Number = m.number
+			live = append(live, in)
 		}
 	}
 	return live, nil

@@ -43,7 +43,8 @@ type Config struct {
 //
 // The transaction of a handler and of Bus.InTx is a pgx.Tx. All but one of the pool's connections
 // can be in such transactions at once. A running bus opens one more connection for its
-// heartbeats, with the pool's settings and hooks.
+// heartbeats, with the pool's settings and hooks. With subscriptions on memqueue, it opens another, on which it
+// hears of other processes' messages.
 //
 // A message that is published in a transaction that the application has begun leaves 5 to 50 ms
 // after the commit, or at once if the pool has a pgxtx.Tracer.
@@ -66,6 +67,7 @@ func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
 	opened := hidden.Of(&store)
 	opened.InTx = checked{}
 	opened.Pooled = d.pooled.Load
+	opened.Listen = d.listen
 	opened.Keeps = func() bool { return d.direct.Load() && conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement }
 	opened.Unprepared = pgx.QueryExecModeCacheDescribe
 	if conn.DescriptionCacheCapacity <= 0 {

@@ -23,7 +23,7 @@ func inspectSubscribers(e *env) {
 
 func inspectInstances(e *env) {
 	live := e.to(storage.Outbox, "rabbitmq", "exchange")
-	e.joinAs(live, nil)
+	live.Number = e.joinAs(live, nil).Number()
 	e.join(storage.Inbox)
 	e.leave(e.join(storage.Outbox))
 	e.mortal(storage.Outbox)

@@ -92,6 +92,14 @@ func (q *Queue) Backlog(_ context.Context, src transport.Source) (int, error) {
 	return 0, nil
 }
 
+// HasGroups reports whether any group exists. A bus whose queue has none leaves its messages to
+// the other processes on its tables.
+func (q *Queue) HasGroups() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.groups) > 0
+}
+
 // String names the queue. Without it, package fmt would read the queue's state without its lock.
 func (q *Queue) String() string { return "memqueue" }
 

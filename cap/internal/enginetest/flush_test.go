@@ -149,7 +149,7 @@ func TestStopKeepsItsDeadlineWithALargeBacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log testrig.LockedBuffer
-		r := testrig.Running(t, cap.Options{StopTimeout: 5 * time.Second, BatchSize: 1, AllowUnroutable: true, Logger: log.Logger()})
+		r := testrig.Running(t, cap.Options{StopTimeout: 5 * time.Second, BatchSize: 1, AllowUnroutable: true, Logger: log.Logger()}, unrelated())
 		r.Queue.SetFaults(memqueue.Faults{SendDelay: 200 * time.Millisecond})
 		publishAll(t, r, "t", testrig.Names("m", 300)...)
 		begun := time.Now()
@@ -182,7 +182,7 @@ func TestFlushReportsUnsentMessages(t *testing.T) {
 func TestFlushWaitsOutAnOutageLongerThanTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := testrig.Running(t, cap.Options{AllowUnroutable: true})
+		r := testrig.Running(t, cap.Options{AllowUnroutable: true}, unrelated())
 		r.Queue.Disconnect()
 		publishAll(t, r, "t", testrig.Names("m", 10)...)
 		time.AfterFunc(40*time.Second, r.Queue.Reconnect)
@@ -227,7 +227,7 @@ func TestFlushFindsAnEarlierRunsRetryBehindALiveInstancesBacklog(t *testing.T) {
 func TestFlushNamesTheStalledStage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, f := testrig.New(t, cap.Options{}).WithFaults(t, cap.Options{AllowUnroutable: true})
+		r, f := testrig.New(t, cap.Options{}).WithFaults(t, cap.Options{AllowUnroutable: true, Subscriptions: []subscribe.Subscription{unrelated()}})
 		defer f.Clear()
 		f.Set(testrig.ErrInjected, "Settle")
 		publishAll(t, r.Started(t), "t", "m")
@@ -236,3 +236,6 @@ func TestFlushNamesTheStalledStage(t *testing.T) {
 		}
 	})
 }
+
+// unrelated is a subscription that gets no message. Without any, AllowUnroutable would not apply on memqueue.
+func unrelated() subscribe.Subscription { return subscribe.To("unrelated", testrig.Discard[string]) }

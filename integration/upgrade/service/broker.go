@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
@@ -20,7 +21,7 @@ const (
 
 // Broker selects the transport.
 type Broker struct {
-	Kind     string // postgres or mariadb for the SQL queue, rabbitmq, or one of a later format
+	Kind     string // postgres or mariadb for the SQL queue, rabbitmq, memqueue, or one of a later format
 	Address  string
 	AdminURL string // of Pulsar
 	Version  string // Options.Version, to keep tests on one server apart
@@ -36,6 +37,11 @@ type Transport interface {
 	io.Closer
 }
 
+// inProcess is a memqueue, which has nothing to close.
+type inProcess struct{ *memqueue.Queue }
+
+func (inProcess) Close() error { return nil }
+
 // OpenTransport implements Features.
 func (Format1) OpenTransport(b Broker) Transport {
 	queue := sqlqueue.Config{DSN: b.Address, MaxConns: 4, Lease: Lease, PollInterval: poll}
@@ -44,6 +50,8 @@ func (Format1) OpenTransport(b Broker) Transport {
 		queue.Driver = pgqueue.Driver()
 	case "mariadb":
 		queue.Driver = mysqlqueue.Driver()
+	case "memqueue":
+		return inProcess{memqueue.New(memqueue.Config{})}
 	case "rabbitmq":
 		cfg := rabbitmq.Config{URL: b.Address}
 		if b.QueuesAsIs {

@@ -21,6 +21,7 @@ const (
 	IndexAuditor
 	SagaStore
 	TenantMigrator
+	Announcer
 	EndNotifier
 	EndProber
 	EndLearner
@@ -28,7 +29,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofWriter
 
-	ofStorage = Migrator | TxLimiter | TxExpirer | Auditor | OutboxChecker | IndexAuditor | SagaStore | TenantMigrator
+	ofStorage = Migrator | TxLimiter | TxExpirer | Auditor | OutboxChecker | IndexAuditor | SagaStore | TenantMigrator | Announcer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
 
@@ -43,6 +44,7 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		IndexAuditor:   reflect.TypeFor[storage.IndexAuditor](),
 		SagaStore:      reflect.TypeFor[storage.SagaStore](),
 		TenantMigrator: reflect.TypeFor[storage.TenantMigrator](),
+		Announcer:      reflect.TypeFor[storage.Announcer](),
 		EndNotifier:    reflect.TypeFor[storage.EndNotifier](),
 		EndProber:      reflect.TypeFor[storage.EndProber](),
 		EndLearner:     reflect.TypeFor[storage.EndLearner](),
@@ -65,7 +67,7 @@ func (set Interfaces) String() string {
 func implemented(v any) Interfaces {
 	return has[storage.Migrator](v, Migrator) | has[storage.TxLimiter](v, TxLimiter) | has[storage.TxExpirer](v, TxExpirer) |
 		has[storage.Auditor](v, Auditor) | has[storage.OutboxChecker](v, OutboxChecker) | has[storage.IndexAuditor](v, IndexAuditor) |
-		has[storage.SagaStore](v, SagaStore) | has[storage.TenantMigrator](v, TenantMigrator) |
+		has[storage.SagaStore](v, SagaStore) | has[storage.TenantMigrator](v, TenantMigrator) | has[storage.Announcer](v, Announcer) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 

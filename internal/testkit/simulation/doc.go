@@ -13,5 +13,6 @@
 //   - Checking: history records what happens, and the files named check judge it.
 //
 // Releases that change subscriptions have a smaller world of their own: plan draws them, fleet deploys
-// them, and check_plan judges the result.
+// them, and check_plan judges the result. So have processes that each run a memqueue: jobplan draws them, and
+// jobs runs and judges them.
 package simulation

@@ -43,6 +43,10 @@ type Settings struct {
 
 	// Pooled reports whether the connections lead to a pooler. It is nil if the driver cannot tell.
 	Pooled func() bool
+
+	// Listen receives PostgreSQL's notifications on a connection outside the pool, as pglisten.Run does.
+	// It is nil if the driver cannot do that, and requires Pooled.
+	Listen func(ctx context.Context, channel string, notified func()) error
 }
 
 // SplitPool is the gorm.ConnPool of package sqlite, which has one connection for writes and others for reads.

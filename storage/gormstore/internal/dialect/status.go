@@ -24,12 +24,12 @@ func (o OperatorSQL) Count(ix Index, in Ranges, limit int, bySubscriber bool) Qu
 		`count(later), COALESCE(` + o.Until(`min(later)`) + `, 0) FROM (` + rows + `) AS c GROUP BY v, g, n, st, fin, keyed, holds`)
 }
 
-// LiveInstances selects the version, transport, destination and lease of live instances.
+// LiveInstances selects the version, transport, destination, lease and number of live instances.
 func (o OperatorSQL) LiveInstances(version string) Query {
 	where := ` WHERE box = ` + o.Add(o.Box.String(), "text")
 	if version != "" {
 		where += ` AND version = ` + o.Add(version, "text")
 	}
-	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`transport`) + `, ` + o.Text(`destination`) + `, lease FROM ` + o.InstanceTable() + where +
+	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`transport`) + `, ` + o.Text(`destination`) + `, lease, number FROM ` + o.InstanceTable() + where +
 		` AND ended_at IS NULL AND ` + o.Until(`beat_at`) + ` + lease > 0`)
 }

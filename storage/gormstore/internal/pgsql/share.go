@@ -11,6 +11,13 @@ func (d *postgres) Share(owner int64, ids []storage.ID) dialect.Query {
 		` AND owner = `+a.add(owner, "bigint")+` AND expires_at IS NULL`, a)
 }
 
+func (d *postgres) Transfer(b storage.Box, from, to int64, ids []storage.ID) dialect.Query {
+	var a pgArgs
+	set := ` SET owner = ` + a.add(to, "bigint") + `, takeovers = 0, ` + pgTouch
+	return d.replanned(`UPDATE `+d.table(b)+set+` WHERE `+d.idIn(&a, ids)+
+		` AND owner = `+a.add(from, "bigint")+` AND expires_at IS NULL`, a)
+}
+
 // Backlog selects its index with ORDER BY.
 func (d *postgres) Backlog(version string, q storage.BacklogQuery) dialect.Query {
 	var a pgArgs

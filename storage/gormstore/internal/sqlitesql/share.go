@@ -1,6 +1,8 @@
 package sqlitesql
 
 import (
+	"slices"
+
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -9,6 +11,13 @@ func (d *sqlite) Share(owner int64, ids []storage.ID) dialect.Query {
 	args := paddedArgs(ids)
 	return dialect.Query{Text: `UPDATE ` + d.received + ` SET owner = NULL, ` + sqliteTouch +
 		` WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND owner = ? AND expires_at IS NULL`, Args: append(args, owner)}
+}
+
+func (d *sqlite) Transfer(b storage.Box, from, to int64, ids []storage.ID) dialect.Query {
+	args := paddedArgs(ids)
+	text := `UPDATE ` + d.table(b) + ` SET owner = ?, takeovers = 0, ` + sqliteTouch +
+		` WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND owner = ? AND expires_at IS NULL`
+	return dialect.Query{Text: text, Args: slices.Concat([]any{to}, args, []any{from})}
 }
 
 // Backlog selects its index with ORDER BY.

@@ -1,0 +1,24 @@
+package pgpool
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/capbus/gocap/internal/sqltx/driver/pglisten"
+)
+
+// Listen is pglisten.Run on a connection outside the pool.
+func (c *Connector) Listen(ctx context.Context, channel string, notified func()) error {
+	opened, err := c.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer opened.Close() //nolint:errcheck // nothing is left to be sent
+	conn, ok := opened.(*stdlib.Conn)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return pglisten.Run(ctx, conn.Conn(), channel, notified)
+}

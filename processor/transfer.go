@@ -1,0 +1,123 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/engine/localqueue"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+const (
+	// maxFollowers bounds the rows behind the heads of their keys that one transfer includes, unless that leaves
+	// a key fewer than minFollowers.
+	maxFollowers, minFollowers = 2000, 16
+	// followedKeys is how many keys are read at once. For more, MySQL returns only the heads.
+	followedKeys = 64
+)
+
+// refusedRow is a row with the error of its send.
+type refusedRow struct {
+	*engine.Row
+
+	err error
+}
+
+// mayBelongElsewhere reports whether the queue of another process may take a row that was not sent. A bus keeps
+// the topics that it subscribes to, so a row is never passed back.
+func (d *Dispatcher) mayBelongElsewhere(r *engine.Row, err error) bool {
+	return d.cfg.Local != nil && errors.Is(err, transport.ErrUnroutable) && !d.cfg.Local.Groups().Take(r.Topic)
+}
+
+// transferOrFail gives rows of one topic and lease to a worker that subscribes to the topic. They are unroutable only if
+// a read after their send shows no such worker, so AllowUnroutable discards nothing that a running worker would take.
+func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, rows []refusedRow) {
+	if len(rows) == 0 {
+		return
+	}
+	lease := rows[0].Lease
+	topic := rows[0].Topic
+	ctx, cancel := pollContext(work, lease)
+	defer cancel()
+	workers, err := d.cfg.Local.Workers(ctx, lease.Version())
+	delegate := len(workers) > 0 && d.vacant()
+	subscribers := slices.DeleteFunc(workers, func(w localqueue.Worker) bool { return !w.Groups.Take(topic) })
+	switch {
+	case len(subscribers) > 0:
+		chosen := subscribers[rand.IntN(len(subscribers))] //nolint:gosec // any one
+		err = d.transfer(ctx, chosen.Owner, rows)
+	case err == nil && !delegate:
+		for _, r := range rows {
+			d.sendFailed(work, stage, r.Row, r.err)
+		}
+		return
+	}
+	if err != nil && work.Err() == nil && !lease.Over() {
+		d.cfg.Log.Warn(work, "passing messages to a worker in another process failed; retrying", topic, slog.String("topic", topic), slog.Any("err", err))
+		stage.Record(err, d.retry.cfg.PollInterval)
+	} else {
+		stage.Record(nil, 0)
+	}
+	if delegate {
+		d.delegate(work)
+	}
+	for _, r := range rows {
+		d.executor.Release(r.Row) // if it is still this instance's, the next scan finds it
+	}
+}
+
+// transfer gives rows to another owner, together with this instance's later rows of their keys. Those would
+// otherwise each need a poll in both processes.
+func (d *Dispatcher) transfer(ctx context.Context, to int64, refused []refusedRow) error {
+	rows := make([]*engine.Row, len(refused))
+	for i, r := range refused {
+		rows[i] = r.Row
+	}
+	ids, err := withFollowers(ctx, rows)
+	if err != nil {
+		return err
+	}
+	if err := rows[0].Lease.Transfer(ctx, to, ids...); err != nil {
+		return err
+	}
+	d.forgetUnroutable(func(topic string) bool { return topic == rows[0].Topic })
+	d.unsent.sent(rows)
+	d.cfg.Announcer.Committed()
+	return nil
+}
+
+// withFollowers returns the ids of rows of one lease, and of those behind them. It omits the rows before
+// them, which are sent and only wait for their outcome to be stored.
+func withFollowers(ctx context.Context, rows []*engine.Row) (ids []storage.ID, err error) {
+	first := map[storage.ID]bool{}
+	var keys []string
+	for _, r := range rows {
+		ids = append(ids, r.ID)
+		if r.Key != "" {
+			first[r.ID] = true
+			keys = append(keys, r.Key)
+		}
+	}
+	lease := rows[0].Lease
+	reached := map[string]bool{}
+	for part := range slices.Chunk(keys, followedKeys) {
+		unfinished, err := lease.Heads(ctx, storage.HeadQuery{Keys: part, Depth: max(minFollowers, maxFollowers/len(keys))})
+		if err != nil {
+			return nil, err
+		}
+		for _, h := range unfinished {
+			if reached[h.Key] && h.Owner == lease.Number() {
+				ids = append(ids, h.ID)
+			}
+			if first[h.ID] {
+				reached[h.Key] = true
+			}
+		}
+	}
+	return ids, nil
+}
