@@ -46,7 +46,7 @@ func idleRun(start func(ctx context.Context, s *site, dsn string) error) setup {
 		if err := start(ctx, s, dsn); err != nil {
 			return nil, err
 		}
-		settle, long := 2*time.Second, 5*time.Second
+		settle, long := 4*time.Second, 5*time.Second
 		if s.o.smoke {
 			settle = 100 * time.Millisecond
 			long = 300 * time.Millisecond

@@ -39,9 +39,9 @@ func (receiptJob) Kind() string { return topic }
 
 // jobs runs background jobs in one process, without a broker. Each publisher commits an order and enqueues a job,
 // and each job inserts one row. A run ends when the last of these rows is committed.
-func jobs(options) []scenario {
+func jobs(o options) []scenario {
 	const n = 8000
-	return []scenario{{stage: "background jobs", storage: "postgres", transport: "in process", workers: publishers, baseline: "river on pgx", variants: []variant{
+	return append([]scenario{{stage: "background jobs", storage: "postgres", transport: "in process", workers: publishers, baseline: "river on pgx", variants: []variant{
 		{"asynq", n, asynqJobs},
 		{"river on pgx", n, riverJobsOnPgx(completeInTx)},
 		{"river on database/sql", n, riverJobsOnSQL},
@@ -49,7 +49,7 @@ func jobs(options) []scenario {
 		{"gocap", n, ourJobsOnSQL},
 		{"gocap on pgx", n, ourJobsOnPgx()},
 		{"gocap on pgx, shared transaction", n, ourJobsOnPgx(subscribe.SharedTx(100))},
-	}}}
+	}}}, jobsBesideAPI(o)...)
 }
 
 // jobSource returns a function that makes the jobs 1, 2, 3 and so on. Their JSON has about the size of a body.

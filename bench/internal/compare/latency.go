@@ -90,7 +90,9 @@ func numberOf(body []byte) int {
 // has arrived.
 type path = func(ctx context.Context, s *site, c *clock) (db *sql.DB, publish func(ctx context.Context, tx *sql.Tx, body []byte) error, after func([]byte), err error)
 
-func latent(p path) setup {
+func latent(p path) setup { return latentEvery(pace, p) }
+
+func latentEvery(interval time.Duration, p path) setup {
 	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
 		n := s.messages + s.warmUp()
 		c := &clock{make([]atomic.Int64, n), make([]atomic.Int64, n), newTally(n)}
@@ -100,7 +102,7 @@ func latent(p path) setup {
 		}
 		return func(ctx context.Context) (measure, error) {
 			cpu := processorTime()
-			tick := time.NewTicker(pace)
+			tick := time.NewTicker(interval)
 			defer tick.Stop()
 			for i := range n {
 				<-tick.C
