@@ -15,7 +15,7 @@ import (
 const (
 	// Each announcement makes every worker poll, so a gap follows it. The gap is proportional to the commits that
 	// it has covered. Above one commit in announceGapPerCommit, it therefore grows to its limit.
-	announceGapPerCommit, announceGapLimit = 4 * time.Millisecond, 100 * time.Millisecond
+	announceGapPerCommit, announceGapLimit = 4 * time.Millisecond, 250 * time.Millisecond
 	// If the end of a transaction cannot be observed, its rows are announced at this interval and for this long.
 	announceBlindGap, announceBlindFor = 15 * time.Millisecond, 50 * time.Millisecond
 	// announceTimeout bounds an announcement, and is the gap after one that has failed.

@@ -43,7 +43,7 @@ func jobsBesideAPI(options) []scenario {
 			{"gocap", n, started.jobs},
 			{"gocap, polling", n, silent.jobs},
 		}},
-		{stage: "start of a job", storage: "postgres", transport: transport, workers: 1, most: 3, baseline: "river", variants: []variant{
+		{stage: "start of a job", storage: "postgres", transport: transport, workers: 1, most: 1, baseline: "river", variants: []variant{
 			{"river", 50, latentEvery(idlePace, riverLatency(false, false))},
 			{"gocap", 50, latentEvery(idlePace, started.start)},
 			{"gocap, polling", 50, latentEvery(idlePace, silent.start)},

@@ -257,7 +257,7 @@ func TestAnnouncementsAreFewUnderLoadAndAbsentWithABroker(t *testing.T) {
 	for name, c := range map[string]struct {
 		broker      bool
 		least, most int64
-	}{"memqueue": {least: 10, most: 15}, "broker": {broker: true}} {
+	}{"memqueue": {least: 6, most: 10}, "broker": {broker: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
