@@ -224,6 +224,7 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	r.Form.Del("follow")
 	r.via = d.ownLink(r.Form.Get("via"))
 	r.Form.Del("via")
+	r.Form.Del("verbatim") // see trimming
 	if err := d.selectService(r); err != nil {
 		return err
 	}

@@ -54,21 +54,25 @@ func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error
 	return f, nil
 }
 
-// trimming wraps a page with filters. It redirects to the filters without surrounding spaces, so that
-// the page's changes select what it lists.
+// trimming wraps a page with filters. It redirects to the filters without surrounding spaces, so that the page's
+// changes select what it lists. The dashboard's own links are verbatim, because a stored key or name can have such spaces.
 func trimming(serve pageFunc) pageFunc {
 	return func(ctx context.Context, r *request) error {
-		var trimmed []string
-		for name := range query(r.Form).without("service") {
-			if value := r.Form.Get(name); value != strings.TrimSpace(value) {
-				trimmed = append(trimmed, name, strings.TrimSpace(value))
-			}
-		}
-		if len(trimmed) > 0 {
+		if trimmed := query(r.Form).trimmed(); len(trimmed) > 0 && !r.URL.Query().Has("verbatim") {
 			return r.redirect(query(r.Form).Link(r.page, trimmed...))
 		}
 		return serve(ctx, r)
 	}
+}
+
+// trimmed returns the name and the trimmed value of each filter that has surrounding spaces.
+func (q query) trimmed() (pairs []string) {
+	for name := range q.without("service") {
+		if value := q.Get(name); value != strings.TrimSpace(value) {
+			pairs = append(pairs, name, strings.TrimSpace(value))
+		}
+	}
+	return pairs
 }
 
 func parseBox(name string) (operator.Box, error) {

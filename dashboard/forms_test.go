@@ -2,10 +2,13 @@ package dashboard_test
 
 import (
 	"net/http"
+	"net/url"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/operator"
 )
 
 func TestAMistakeIsShownInItsForm(t *testing.T) {
@@ -35,6 +38,60 @@ func TestFiltersIgnoreSurroundingSpaces(t *testing.T) {
 		id := s.publish(order{Error: "declined"})
 		s.get(s.find(s.get("messages?state=failed&topic=+order.placed+&group=billing%09", id), "confirm?action=retry"), `id="count">1<`)
 		s.wantAbsent("messages?topic=+", "Erase all")
+	})
+}
+
+func TestALinkKeepsTheSpacesOfAStoredKey(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		other, padded := s.publish(order{}, cap.WithKey("c-7")), s.publish(order{}, cap.WithKey("c-7 "))
+		list := s.get(s.find(s.get("message?box=published&id="+padded), "messages?box=published&amp;key="), padded)
+		s.wantNone(list, other)
+		s.wantNone(s.get(s.find(list, "confirm?action=erase"), padded), other)
+	})
+}
+
+func TestAMessageSaysThatItWasRejected(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		page := s.find(s.get("messages?state=failed"), "message?")
+		s.get(page, "It was rejected")
+		s.get(page+"&lang=zh", "该消息已被拒绝")
+		s.fixed.Store(true)
+		s.open(http.MethodPost, s.find(s.get(page), "apply?action=retry"))
+		s.wantAbsent(page, "It was rejected")
+	})
+}
+
+func TestASagaThatIsNotInViewIsExplained(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		w := s.do("ops", http.MethodGet, "saga?run="+cap.NewID())
+		s.wantStatus(w, http.StatusNotFound, "an unknown run")
+		s.wantParts(w.Body.String(), "stored by the service that started it")
+	})
+}
+
+func TestAChangeReturnsOnlyToAPageOfTheDashboard(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		for _, via := range []string{"//other.invalid/failures", "https://other.invalid", "../failures", "/failures", `\\other.invalid`, "javascript:x", "failures#x", "?x"} {
+			w := s.do("ops", http.MethodPost, "apply?action=pause&group=mail&reason=test&via="+url.QueryEscape(via))
+			if got := w.Header().Get("Location"); got != "./subscriptions" {
+				t.Errorf("via %q leads to %q", via, got)
+			}
+		}
+	})
+}
+
+func TestAConfirmationHidesAHiddenBody(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		id := s.publish(order{ID: 424242424242, Error: "declined"})
+		s.get("confirm?action=retry&group=billing", id, "424242424242")
+		s.configure(dashboard.Config{Bus: s.bus, HideBody: func(dashboard.User, *operator.Message) bool { return true }})
+		s.wantNone(s.get("confirm?action=retry&group=billing", id), "424242424242")
 	})
 }
 

@@ -53,14 +53,31 @@ func TestSettingsAndOccasionalExpiriesAreShownQuietly(t *testing.T) {
 func TestANoteOfSeveralInstancesIsShownOnceWithItsRemedy(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
-		const backlog = "a subscription has a backlog: the handler of subscription s of group %[1]s takes %[2]dms; `gocap workers %[1]q %[2]d` adds workers"
+		// These texts are those of release 0.11.0.
+		const (
+			backlog = "a subscription has a backlog while this process uses little CPU: the handler of subscription s of group %s takes %dms, and has 2 workers"
+			failing = "most attempts of a subscription fail: %d of 99 attempts of subscription s of group shard-1 have failed in 1m0s"
+			pool    = "handlers wait for database connections: the pool allows %d inbox transactions at once"
+		)
+		subs := []operator.Subscription{{Group: "shard-1", Name: "s", Concurrency: 2}, {Group: "shard-12", Name: "s", Concurrency: 2}}
 		for i := range 2 {
 			s.addReport(strconv.Itoa(i), operator.Instance{
-				Subscriptions: []operator.Subscription{{Group: "shard-1", Name: "s", Concurrency: 2}, {Group: "shard-12", Name: "s", Concurrency: 2}},
-				Notes:         []string{fmt.Sprintf(backlog, "shard-1", 50+i), fmt.Sprintf(backlog, "shard-12", 50+i), fmt.Sprintf("the pool was full for %d.5s", i)},
+				Subscriptions: subs, States: []operator.SubscriptionState{{SubscriptionID: subs[1].ID(), AdvisedWorkers: 8}},
+				Notes: []string{fmt.Sprintf(backlog, "shard-1", 50+i), fmt.Sprintf(backlog, "shard-12", 50+i), fmt.Sprintf(failing, 90+i), fmt.Sprintf(pool, 4+i)},
 			})
 		}
-		s.get(s.find(s.get("", "Health notes (3)"), "confirm?action=set-workers&amp;group=shard-12"), "Workers of each instance")
+		page := s.get("", "Health notes (4)", "failures?group=shard-1&amp;state=retrying")
+		s.get(s.find(page, "confirm?action=set-workers&amp;group=shard-12"), "Workers of each instance")
+		s.wantNone(page, "set-workers&amp;group=shard-1&")
 		s.wantNone(s.do("guest", http.MethodGet, "").Body.String(), "confirm?")
+	})
+}
+
+func TestNotesAndProblemsThatDifferOnlyInANumberAreAllShown(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		texts := []string{"topic 2026.orders has one replica", "topic 2027.orders has one replica", "group 1 is stalled", "group 2 is stalled"}
+		s.addReport("other", operator.Instance{Notes: texts[:2], Problems: texts[2:]})
+		s.get("", texts...)
 	})
 }

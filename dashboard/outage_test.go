@@ -40,6 +40,36 @@ func TestASilentInstanceIsMarkedAndCountsNowhere(t *testing.T) {
 	}
 }
 
+func TestAnInstanceWithASlowClockIsSilentOnlyWithoutItsLease(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		_, err := s.store.Join(s.Context(), storage.Instance{Box: storage.Inbox, Version: "v2", Lease: 15 * time.Second})
+		must(t, err)
+		s.addReport("slow clock", operator.Instance{
+			Version: "v2", ReportedAt: time.Now().Add(-time.Minute), Running: []operator.Running{{Topic: "report.due"}}, RunningCount: 1,
+		})
+		s.wantNone(s.get("instances", "report.due"), "silent")
+		s.get("", "No problems found")
+		time.Sleep(16 * time.Second)
+		s.wantNone(s.get("instances", "silent"), "report.due")
+	})
+}
+
+func TestExpiriesDoNotMakeARateIncomplete(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.open(http.MethodPost, "apply?action=pause-subscription&group=mail&subscriber=order.placed&reason=test")
+		s.publish(order{}, cap.WithLifetime(time.Minute))
+		time.Sleep(10 * time.Minute)
+		s.open(http.MethodPost, "apply?action=resume-subscription&group=mail&subscriber=order.placed")
+		for range 3 {
+			time.Sleep(time.Minute)
+			s.wantAbsent("subscriptions", "incomplete")
+		}
+		s.wantRuns(1, 0)
+	})
+}
+
 func TestNumbersOfCallsAndWorkersCanBeTrue(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {

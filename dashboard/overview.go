@@ -165,16 +165,9 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 const maxProblemsShown = 5
 
 func (p *serviceOverview) addProblems() {
-	shown := map[string]bool{}
-	if p.Health != nil {
-		for _, text := range p.Health.Reasons {
-			shown[withoutFigures(text)] = true
-		}
-	}
 	for _, in := range p.Instances {
 		for _, text := range in.Problems {
-			if len(p.Problems) < maxProblemsShown && !shown[withoutFigures(text)] {
-				shown[withoutFigures(text)] = true
+			if len(p.Problems) < maxProblemsShown && (p.Health == nil || !slices.Contains(p.Health.Reasons, text)) {
 				p.Problems = append(p.Problems, in.Host+": "+text)
 				p.Attention = true
 			}

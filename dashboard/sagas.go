@@ -100,7 +100,11 @@ func (r *request) openSaga(ctx context.Context) error {
 		return r.redirect(links[0])
 	}
 	failed = slices.DeleteFunc(failed, func(e operator.ServiceError) bool { return errors.Is(e.Err, sagastate.ErrNotFound) })
-	return cmp.Or[error](r.report(failed), &statusError{http.StatusNotFound, "no service that could be read has this saga"})
+	return cmp.Or[error](r.report(failed), sagaNotInView())
+}
+
+func sagaNotInView() error {
+	return &statusError{http.StatusNotFound, "no service that could be read has this saga; it is stored by the service that started it, or has ended and was deleted"}
 }
 
 type sagaPage struct {
@@ -140,7 +144,9 @@ type timelineRow struct {
 
 func (d *Dashboard) saga(ctx context.Context, r *request) error {
 	s, err := r.readSaga(ctx, r.service)
-	if err != nil {
+	if errors.Is(err, sagastate.ErrNotFound) && r.Form.Has("run") {
+		return sagaNotInView()
+	} else if err != nil {
 		return err
 	}
 	now := time.Now().Truncate(time.Millisecond)

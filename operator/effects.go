@@ -40,7 +40,7 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 				return nil, err
 			}
 			found = append(found, effects...)
-			if deleted || t.groups[o.service].removedAt.After(w.from) {
+			if deleted || t.groups[o.service].removals.outbox.After(w.from) {
 				t.mu.Lock()
 				inboxes = append(inboxes, window{cause: w.cause, box: Received, from: w.from})
 				t.mu.Unlock()
@@ -130,19 +130,6 @@ func (o *Operator) hasDeletedSent(ctx context.Context, at time.Time) (bool, erro
 	}
 	l, err := o.store.List(ctx, Filter{Box: Published, States: []State{Succeeded}}, storage.Page{Limit: 1, Oldest: true})
 	return l.Next == 0 && len(l.Rows) == 0 || len(l.Rows) > 0 && l.Rows[0].AddedAt.After(at), err
-}
-
-// lastRemoval returns the latest time at which an operator can have deleted or erased messages, or zero.
-func (o *Operator) lastRemoval(ctx context.Context) (time.Time, error) {
-	const examined = 50
-	entries, err := o.Audit(ctx, "", examined)
-	for i, e := range entries {
-		removes := (e.Action == ActionDelete || e.Action == ActionErase) && e.Result.Done > 0
-		if removes || i == examined-1 {
-			return e.UpdatedAt, nil
-		}
-	}
-	return time.Time{}, err
 }
 
 // scan searches a window. If it has an end, the scan starts there, because the attempt that

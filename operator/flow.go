@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -92,9 +93,7 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 			}
 		}
 	}
-	for _, g := range t.groups {
-		t.flow.Removed = t.flow.Removed || g.removedAt.After(t.began)
-	}
+	t.flow.Removed = slices.ContainsFunc(slices.Collect(maps.Values(t.steps)), t.mayLackSteps)
 	return t.flow, nil
 }
 
@@ -130,7 +129,7 @@ type serviceGroups struct {
 	instances []Instance
 	stopped   []metadata.KnownGroup
 	pauses    []Pause
-	removedAt time.Time // see lastRemoval
+	removals  removals
 }
 
 func (g serviceGroups) addPause(d *Delivery) {
@@ -221,7 +220,7 @@ func (t *tracer) readGroups(ctx context.Context, o *Operator) (err error) {
 		return err
 	}
 	g.instances = WithoutSilent(g.instances)
-	if g.removedAt, err = o.lastRemoval(ctx); err != nil && !errors.Is(err, ErrNoMetadata) {
+	if g.removals, err = o.lastRemovals(ctx); err != nil && !errors.Is(err, ErrNoMetadata) {
 		return err
 	}
 	if g.stopped, err = o.stoppedGroups(ctx, g.instances); err != nil {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/capbus/gocap/internal/metadata/sagamarker"
 	"github.com/capbus/gocap/internal/metadata/sagastore"
-	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -17,16 +16,8 @@ import (
 var ErrSagaCommand = errors.New("it is a failed command that only its saga can send again; " +
 	"retry or resolve the saga, or delete the message if the saga has ended")
 
-// sagaCommand has the fields of a command that select its marker and are compared with it; see docs/wire-format.md.
-type sagaCommand struct {
-	Run     string       `json:"run"`
-	Step    string       `json:"step"`
-	Op      sagastate.Op `json:"op"`
-	Retries int          `json:"retries"`
-}
-
 // SagaCommands finds those of the messages that Retry refuses with ErrSagaCommand. It returns the sagastate.Saga.Run of
-// each by its Message.ID, and ignores the messages of other services. It does not recognize encrypted commands.
+// each by its Message.ID, and ignores the messages of other services.
 func (o *Operator) SagaCommands(ctx context.Context, messages ...*Message) (map[string]string, error) {
 	var ids []storage.ID
 	for _, m := range messages {
@@ -54,13 +45,13 @@ func (o *Operator) haltedCommands(ctx context.Context, ids []storage.ID) (map[st
 	runs := map[string]string{}
 	f := Filter{Box: Received, States: []State{Failed}}
 	for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
-		for p := (storage.Page{Limit: storage.MaxPage, Content: true, BodyPart: `"valid_until"`}); ; {
+		for p := (storage.Page{Limit: storage.MaxPage, Content: true, HeaderPart: sagamarker.CommandHeader, BodyPart: `"valid_until"`}); ; {
 			l, err := o.store.List(ctx, f, p)
 			if err != nil {
 				return nil, err
 			}
 			for _, row := range l.Rows {
-				if run := o.haltedRun(ctx, row.Body); run != "" {
+				if run := o.haltedRun(ctx, o.messageOf(Received, row)); run != "" {
 					runs[row.ID.String()] = run
 				}
 			}
@@ -72,21 +63,22 @@ func (o *Operator) haltedCommands(ctx context.Context, ids []storage.ID) (map[st
 	return runs, nil
 }
 
-// haltedRun returns the run of a command that its marker keeps from running, and "" for any other body. A user who
+// haltedRun returns the run of a command that its marker keeps from running, and "" for any other message. A user who
 // may not read the markers can still retry messages, because the participant checks the marker too.
-func (o *Operator) haltedRun(ctx context.Context, body []byte) string {
-	var c sagaCommand
+func (o *Operator) haltedRun(ctx context.Context, m *Message) string {
+	fields := m.Body
+	if m.EncryptionKeyID != "" {
+		fields = []byte(m.Headers[sagamarker.CommandHeader])
+	}
+	var c sagamarker.Command
 	store, err := sagastore.Open(o.store)
-	if err != nil || !isSagaMessage(body) || json.Unmarshal(body, &c) != nil {
+	if err != nil || json.Unmarshal(fields, &c) != nil || c.Run == "" {
 		return ""
 	}
-	var m sagamarker.Marker
+	var marker sagamarker.Marker
 	found, err := store.Sagas(ctx, storage.SagaQuery{SagaKey: sagamarker.Key(c.Run, c.Step), Limit: 1})
-	if err != nil || len(found) == 0 || json.Unmarshal(found[0], &m) != nil {
+	if err != nil || len(found) == 0 || json.Unmarshal(found[0], &marker) != nil || !marker.Halts(c) {
 		return ""
 	}
-	if retries, failed := m.Failed[c.Op]; failed && c.Retries <= retries && !m.Done(c.Op) {
-		return c.Run
-	}
-	return ""
+	return c.Run
 }

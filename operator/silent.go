@@ -10,7 +10,7 @@ import (
 // reportGrace is how late a report may be.
 const reportGrace = 2 * metadata.SyncInterval
 
-// isOverdue is the one rule for whether a report is current. Operator.Instances applies it.
+// isOverdue compares the instance's clock with the reader's, so Operator.Instances also checks the leases.
 func (in Instance) isOverdue() bool {
 	interval := metadata.DescribeInterval + metadata.SyncInterval // it is renewed at the first tick after that
 	if in.RunningCount > 0 {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/metadata/sagamarker"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -77,6 +78,12 @@ func (m marker) reply(c command) (r reply, send bool) {
 
 func (c command) markerKey() storage.SagaKey {
 	return sagamarker.Key(c.Run, c.Step)
+}
+
+// header lets an operator find the marker of an encrypted command.
+func (c command) header() cap.PublishOption {
+	value, _ := json.Marshal(sagamarker.Command{Run: c.Run, Step: c.Step, Op: c.Op, Retries: c.Retries}) // texts and a number cannot fail
+	return cap.WithHeader(sagamarker.CommandHeader, string(value))
 }
 
 func (s session) markerRecord(ctx context.Context, c command, m marker) (record storage.SagaRecord, err error) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/capbus/gocap/internal/diag/condition"
 )
 
 // expiringAfter is the number of expiries without a success from which a subscription can be reported.
@@ -58,8 +60,8 @@ func (b *Board) Expiring(group string, period time.Duration) (n int) {
 func (b *Board) ReviewExpiries(ctx context.Context, period time.Duration) {
 	for _, m := range b.meters {
 		if m.onlyExpires(period) {
-			m.warn(ctx, "the messages of a subscription keep expiring", fmt.Sprintf("subscription %s of group %s has had no success for at least %s; "+
-				"check its errors and backlog, the lifetime, and the clocks of the publisher, its database and this host", m.name, m.group, period))
+			m.warn(ctx, condition.Expiring, fmt.Sprintf("%s has had no success for at least %s; "+
+				"check its errors and backlog, the lifetime, and the clocks of the publisher, its database and this host", condition.Subscription(m.name, m.group), period))
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/condition"
 )
 
 const (
@@ -14,8 +15,6 @@ const (
 	manyConflicts = 5
 	// conflictWindow is the period after which earlier conflicts no longer count.
 	conflictWindow = time.Minute
-
-	conflictWarning = "handlers lose much of their time to deadlocks or other conflicts"
 )
 
 // conflictWatch holds the totals from the start of a window.
@@ -47,7 +46,7 @@ func (w *Workers) ReviewConflicts(ctx context.Context) (active bool) {
 	}
 	watch.warned = time.Now()
 	w.withdrawAdvice()
-	w.conditions.Warn(ctx, conflictWarning, w.route.LogKey(), fmt.Sprintf("subscription %s of group %s keeps its row locks until its handler returns; "+
-		"write rows in one order, such as by id, or set subscribe.GlobalConcurrency(1); more connections or workers make it worse", w.route.Name, w.route.Group))
+	w.conditions.Warn(ctx, condition.Conflicts, w.route.LogKey(), fmt.Sprintf("%s keeps its row locks until its handler returns; "+
+		"write rows in one order, such as by id, or set subscribe.GlobalConcurrency(1); more connections or workers make it worse", condition.Subscription(w.route.Name, w.route.Group)))
 	return true
 }

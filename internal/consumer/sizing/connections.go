@@ -7,6 +7,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/internal/sqltx/pool/txlimit"
 )
 
@@ -54,7 +55,7 @@ func (c *Connections) reviewPooler(ctx context.Context, lease time.Duration) boo
 	if limit == 0 {
 		return false
 	}
-	c.conditions.Warn(ctx, "leases have repeatedly expired while heartbeats got no reply and handlers had open transactions", "", fmt.Sprintf(
+	c.conditions.Warn(ctx, condition.LeasesExpire, "", fmt.Sprintf(
 		"this instance limits its inbox transactions to %d of %d, and lifts that limit step by step in about %s; if the database or the network "+
 			"had stalled, no action is needed; if you use a pooler or proxy, its connections may have run out: allow at least %d for each instance, "+
 			"or lower Concurrency", limit, wanted, remaining.Round(time.Second), wanted+engineConnections))
@@ -68,7 +69,7 @@ func (c *Connections) reviewHandlers(ctx context.Context, workers int) bool {
 		return false
 	}
 	if slots > 1 { // SQLite has one writer, whatever its pool
-		c.adviseMore(ctx, "handlers wait for database connections", fmt.Sprintf("the pool allows %d inbox transactions at once, so slow handlers delay "+
+		c.adviseMore(ctx, condition.PoolShort, fmt.Sprintf("the pool allows %d inbox transactions at once, so slow handlers delay "+
 			"all others; give it at least %d connections (MaxConns, or pool_max_conns with pgx), or lower Concurrency", slots, max(workers, wanted)+engineConnections))
 	}
 	return true
@@ -104,7 +105,7 @@ func (c *Connections) reviewCrowding(ctx context.Context) {
 		c.crowding.since = time.Now()
 	case time.Since(c.crowding.since) >= LongWait:
 		limit := pool.Usage().Limit
-		c.adviseMore(ctx, "requests and messages wait for database connections", fmt.Sprintf("the pool has %d connections, and about %d more calls wait; "+
+		c.adviseMore(ctx, condition.PoolCrowded, fmt.Sprintf("the pool has %d connections, and about %d more calls wait; "+
 			"raise MaxConns (pool_max_conns with pgx) to %d, or limit the concurrent requests; on a pgx pool with hooks, or behind a wrapper of gorm's pool, "+
 			"handlers wait behind all requests until then", limit, waiters, limit+waiters))
 	}

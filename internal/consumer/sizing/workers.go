@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/consumer/cputime"
 	"github.com/capbus/gocap/internal/diag/advice"
+	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/internal/metadata"
 )
 
@@ -26,8 +27,6 @@ const (
 	maxSuggested      = 1000
 	// maxCounted bounds the count of the rows in the table.
 	maxCounted = 100 * maxSuggested
-
-	backlogWarning = "a subscription has a backlog while this process uses little CPU"
 )
 
 // Workers reviews the workers of one subscription. One goroutine calls Review and ReviewConflicts;
@@ -83,7 +82,7 @@ func (w *Workers) Set(changed bool) {
 
 func (w *Workers) withdrawAdvice() {
 	w.advice.Store(nil)
-	w.conditions.Notes.Remove(backlogWarning, w.route.LogKey())
+	w.conditions.Notes.Remove(condition.Backlog, w.route.LogKey())
 }
 
 // Advised returns the workers that an operator should set, or 0 without a backlog warning.
@@ -161,8 +160,8 @@ func (w *Workers) advise(ctx context.Context, needed, forPool int, mean time.Dur
 	if needed <= s.Workers {
 		return
 	}
-	detail := fmt.Sprintf("the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, "+
-		"if what it waits for can take the load", rt.Name, rt.Group, mean.Round(time.Millisecond), s.Workers, needed)
+	detail := fmt.Sprintf("the handler of %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, "+
+		"if what it waits for can take the load", condition.Subscription(rt.Name, rt.Group), mean.Round(time.Millisecond), s.Workers, needed)
 	if rt.Ordered {
 		detail += " and the messages have that many keys"
 	}
@@ -175,7 +174,7 @@ func (w *Workers) advise(ctx context.Context, needed, forPool int, mean time.Dur
 		w.advice.Store(&workersAdvice{workers: settable, at: time.Now()})
 		detail += fmt.Sprintf("; `gocap workers %q %d --subscriber %q` or the dashboard adds workers without a deploy", rt.Group, settable, rt.Name)
 	}
-	w.conditions.Warn(ctx, backlogWarning, rt.LogKey(), detail)
+	w.conditions.Warn(ctx, condition.Backlog, rt.LogKey(), detail)
 }
 
 // reviewStarvation warns if the subscription has long had messages for which a spare worker would have started.
@@ -187,8 +186,8 @@ func (w *Workers) reviewStarvation(ctx context.Context) {
 	case w.starvedSince.IsZero(), s.LastStart.After(w.starvedSince):
 		w.starvedSince = time.Now()
 	case time.Since(w.starvedSince) >= LongWait:
-		w.conditions.Warn(ctx, "messages wait for the long handlers of other subscriptions", w.route.LogKey(), fmt.Sprintf(
-			"subscription %s of group %s has no spare worker, because Options.Concurrency is set; set subscribe.Concurrency on the "+
-				"subscriptions instead, or give the slow one subscribe.OwnWorkers", w.route.Name, w.route.Group))
+		w.conditions.Warn(ctx, condition.Starved, w.route.LogKey(), fmt.Sprintf(
+			"%s has no spare worker, because Options.Concurrency is set; set subscribe.Concurrency on the "+
+				"subscriptions instead, or give the slow one subscribe.OwnWorkers", condition.Subscription(w.route.Name, w.route.Group)))
 	}
 }

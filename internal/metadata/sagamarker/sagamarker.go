@@ -21,6 +21,17 @@ func Key(run, step string) storage.SagaKey {
 	return storage.SagaKey{Name: markerName, ID: run + "/" + step}
 }
 
+// CommandHeader holds the Command of an encrypted message as JSON, because an operator cannot read its body.
+const CommandHeader = "cap-saga-command"
+
+// Command has the fields of a command that select its marker and are compared with it; see docs/wire-format.md.
+type Command struct {
+	Run     string       `json:"run"`
+	Step    string       `json:"step"`
+	Op      sagastate.Op `json:"op"`
+	Retries int          `json:"retries,omitempty"`
+}
+
 // Marker is what a participant has done for one step of one run. It commits with the
 // handler's work, and its row lock keeps the step's commands from overlapping.
 type Marker struct {
@@ -48,6 +59,12 @@ func (m Marker) Done(op sagastate.Op) bool {
 		return m.Confirmed
 	}
 	return m.Action != ""
+}
+
+// Halts reports whether a command has failed permanently, and must not run until its saga sends another.
+func (m Marker) Halts(c Command) bool {
+	retries, failed := m.Failed[c.Op]
+	return failed && c.Retries <= retries && !m.Done(c.Op)
 }
 
 // Record keeps a marker without a limit while its saga waits for an operator to repair a

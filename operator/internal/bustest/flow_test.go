@@ -256,3 +256,20 @@ func TestAFlowSurvivesTheDeletionOfARowInItsMiddle(t *testing.T) {
 		})
 	}
 }
+
+func TestAFlowIgnoresADeletionThatCannotHaveHiddenItsSteps(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.open()
+		id := s.place(order{ID: 294})
+		other := s.place(order{ID: 295})
+		orders, shipping := s.services[0], s.services[3]
+		inbox, err := shipping.DeleteMatching(s.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Bulk{})
+		must(s.T, err)
+		outbox, err := orders.Delete(s.Context(), operator.Published, other)
+		must(s.T, err)
+		if flow, err := s.services.Flow(s.Context(), id); err != nil || flow.Removed || inbox.Done+outbox.Done != 2 {
+			t.Errorf("after %d and %d deletions: %+v, %v", inbox.Done, outbox.Done, flow, err)
+		}
+	})
+}

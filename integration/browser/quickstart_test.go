@@ -1,0 +1,45 @@
+package browser
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/go-rod/rod/lib/proto"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+)
+
+func TestADoubleClickInTheQuickstartCreatesOneProduct(t *testing.T) { //nolint:paralleltest // several browsers at once starve the servers
+	testenv.Full(t)
+	answer := make(chan struct{})
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
+		http.ServeFile(w, r, "../../examples/quickstart/page.html")
+	})
+	mux.HandleFunc("POST /products", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		select {
+		case <-answer:
+			w.WriteHeader(http.StatusCreated)
+		case <-r.Context().Done():
+		}
+	})
+	server := httptest.NewServer(mux)
+	t.Cleanup(server.Close)
+	b := openBrowser(t, server.URL)
+	b.visit("/")
+	b.MustEval(`() => { window.submits = 0; addEventListener("submit", () => submits++) }`)
+	b.MustElement("#name").MustInput("Tea")
+	b.MustElement("#submit").MustHover()
+	for range 2 {
+		harness.Must(t, b.Mouse.Click(proto.InputMouseButtonLeft, 1))
+	}
+	close(answer)
+	b.MustWait(`() => document.querySelector("#name").value == "" && !document.querySelector("#submit").disabled`)
+	if submits := b.MustEval(`() => submits`).Int(); submits != 1 {
+		t.Errorf("the form was sent %d times", submits)
+	}
+}
