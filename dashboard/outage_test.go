@@ -141,6 +141,9 @@ func TestWhatAnUnavailableServiceMayHaveIsUnknown(t *testing.T) {
 		w := s.do("ops", http.MethodGet, "audit?service=shipping")
 		s.wantStatus(w, http.StatusServiceUnavailable, "the locked service's page")
 		s.wantParts(w.Body.String(), `data-refresh-seconds="5"`)
+		w = s.do("ops", http.MethodGet, "body?service=shipping&id="+cap.NewID())
+		s.wantStatus(w, http.StatusServiceUnavailable, "a download")
+		s.wantNone(w.Body.String(), `data-refresh-seconds="5"`, "tries again")
 	})
 }
 
