@@ -17,7 +17,7 @@ func (d *Dispatcher) NoticeWorkers(ctx context.Context) {
 	if d.cfg.Local == nil {
 		return
 	}
-	workers, _ := d.cfg.Local.Workers(ctx, d.renewer.Version()) // after an error, the next unroutable send asks again
+	workers, _, _ := d.cfg.Local.Workers(ctx, d.renewer.Version()) // after an error, the next unroutable send asks again
 	if len(workers) == 0 {
 		return
 	}

@@ -3,6 +3,7 @@ package processor
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -21,6 +22,9 @@ const (
 	followedKeys = 64
 )
 
+// errWorkerLost is added to the error of an unroutable row whose subscriber is expected back.
+var errWorkerLost = errors.New("a worker with the handler has crashed or lost its lease")
+
 // refusedRow is a row with the error of its send.
 type refusedRow struct {
 	*engine.Row
@@ -35,7 +39,7 @@ func (d *Dispatcher) mayBelongElsewhere(r *engine.Row, err error) bool {
 }
 
 // transferOrFail gives rows of one topic and lease to a worker that subscribes to the topic. They are unroutable only if
-// a read after their send shows no such worker, so AllowUnroutable discards nothing that a running worker would take.
+// a read after their send shows no such worker, so AllowUnroutable discards nothing that a running or lost worker would take.
 func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, rows []refusedRow) {
 	if len(rows) == 0 {
 		return
@@ -44,15 +48,19 @@ func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, r
 	topic := rows[0].Topic
 	ctx, cancel := pollContext(work, lease)
 	defer cancel()
-	workers, err := d.cfg.Local.Workers(ctx, lease.Version())
+	workers, lost, err := d.cfg.Local.Workers(ctx, lease.Version())
 	delegate := len(workers) > 0 && d.vacant()
 	subscribers := slices.DeleteFunc(workers, func(w localqueue.Worker) bool { return !w.Groups.Take(topic) })
 	switch {
 	case len(subscribers) > 0:
 		chosen := subscribers[rand.IntN(len(subscribers))] //nolint:gosec // any one
-		err = d.transfer(ctx, chosen.Owner, rows)
+		err = d.transfer(ctx, chosen, rows)
 	case err == nil && !delegate:
+		awaited := slices.ContainsFunc(lost, func(w localqueue.Worker) bool { return w.Groups.Take(topic) })
 		for _, r := range rows {
+			if awaited {
+				r.err = fmt.Errorf("%w; %w", r.err, errWorkerLost)
+			}
 			d.sendFailed(work, stage, r.Row, r.err)
 		}
 		return
@@ -73,16 +81,24 @@ func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, r
 
 // transfer gives rows to another owner, together with this instance's later rows of their keys. Those would
 // otherwise each need a poll in both processes.
-func (d *Dispatcher) transfer(ctx context.Context, to int64, refused []refusedRow) error {
+func (d *Dispatcher) transfer(ctx context.Context, to localqueue.Worker, refused []refusedRow) error {
 	rows := make([]*engine.Row, len(refused))
 	for i, r := range refused {
 		rows[i] = r.Row
 	}
-	ids, err := withFollowers(ctx, rows)
+	lease := rows[0].Lease
+	behind, err := followers(ctx, rows)
+	if err == nil {
+		err = cutMixedKeys(ctx, lease, behind, to.Groups)
+	}
 	if err != nil {
 		return err
 	}
-	if err := rows[0].Lease.Transfer(ctx, to, ids...); err != nil {
+	var ids []storage.ID
+	for _, r := range rows {
+		ids = append(append(ids, r.ID), behind[r.Key]...)
+	}
+	if err := lease.Transfer(ctx, to.Owner, ids...); err != nil {
 		return err
 	}
 	d.forgetUnroutable(func(topic string) bool { return topic == rows[0].Topic })
@@ -91,13 +107,13 @@ func (d *Dispatcher) transfer(ctx context.Context, to int64, refused []refusedRo
 	return nil
 }
 
-// withFollowers returns the ids of rows of one lease, and of those behind them. It omits the rows before
+// followers returns, by key, what a lease owns behind some of its rows. It omits the rows before
 // them, which are sent and only wait for their outcome to be stored.
-func withFollowers(ctx context.Context, rows []*engine.Row) (ids []storage.ID, err error) {
+func followers(ctx context.Context, rows []*engine.Row) (map[string][]storage.ID, error) {
+	behind := map[string][]storage.ID{}
 	first := map[storage.ID]bool{}
 	var keys []string
 	for _, r := range rows {
-		ids = append(ids, r.ID)
 		if r.Key != "" {
 			first[r.ID] = true
 			keys = append(keys, r.Key)
@@ -112,12 +128,30 @@ func withFollowers(ctx context.Context, rows []*engine.Row) (ids []storage.ID, e
 		}
 		for _, h := range unfinished {
 			if reached[h.Key] && h.Owner == lease.Number() {
-				ids = append(ids, h.ID)
+				behind[h.Key] = append(behind[h.Key], h.ID)
 			}
 			if first[h.ID] {
 				reached[h.Key] = true
 			}
 		}
 	}
-	return ids, nil
+	return behind, nil
+}
+
+// cutMixedKeys leaves a key only minFollowers if the worker lacks the topic of one of those. It would pass the
+// others on again, so a key whose topics alternate would have its whole backlog rewritten for each row.
+func cutMixedKeys(ctx context.Context, lease *engine.Lease, behind map[string][]storage.ID, worker localqueue.Groups) error {
+	for key, ids := range behind {
+		if len(ids) <= 2*minFollowers { // the read would cost as much as it can save
+			continue
+		}
+		next, _, err := lease.Due(ctx, storage.Query{IDs: ids[:minFollowers]})
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(next, func(rec *storage.Record) bool { return !worker.Take(rec.Topic) }) {
+			behind[key] = ids[:minFollowers]
+		}
+	}
+	return nil
 }

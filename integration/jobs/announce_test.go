@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
@@ -15,8 +14,6 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/pgxstore"
-	"github.com/capbus/gocap/storage/pgxtx"
 )
 
 type openStore func(t *testing.T, dsn string) *gormstore.Store
@@ -39,16 +36,7 @@ func openPostgres(t *testing.T, dsn string) *gormstore.Store {
 
 func openPgx(t *testing.T, dsn string) *gormstore.Store {
 	t.Helper()
-	cfg, err := pgxpool.ParseConfig(dsn)
-	harness.Must(t, err)
-	cfg.MaxConns = 6
-	cfg.ConnConfig.Tracer = pgxtx.Tracer{}
-	pool, err := pgxpool.NewWithConfig(context.WithoutCancel(t.Context()), cfg)
-	harness.Must(t, err)
-	t.Cleanup(pool.Close)
-	store := pgxstore.New(pool, pgxstore.Config{})
-	t.Cleanup(func() { harness.Must(t, store.Close()) })
-	return store
+	return openPgxWith(t, dsn, nil)
 }
 
 // awaitListener returns once a worker has heard of a job. A job that it finds as it begins to listen proves nothing.

@@ -3,6 +3,8 @@ package pgxstore
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/capbus/gocap/internal/sqltx/driver/pglisten"
 )
 
@@ -10,7 +12,15 @@ import (
 func (d *driver) listen(ctx context.Context, channel string, notified func()) error {
 	limited, cancel := context.WithTimeout(ctx, pglisten.ReplyTimeout)
 	defer cancel()
-	conn, err := connect(limited, d.cfg)
+	cfg := *d.cfg
+	cfg.BeforeConnect = func(ctx context.Context, settings *pgx.ConnConfig) (err error) {
+		if d.cfg.BeforeConnect != nil {
+			err = d.cfg.BeforeConnect(ctx, settings)
+		}
+		pglisten.Configure(settings)
+		return err
+	}
+	conn, err := connect(limited, &cfg)
 	if err != nil {
 		return err
 	}

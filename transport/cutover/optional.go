@@ -95,11 +95,17 @@ func (s *side) backlog(ctx context.Context, src transport.Source) (int, error) {
 	return 0, fmt.Errorf("cutover: count the backlog of %s: %w", s, errors.ErrUnsupported)
 }
 
-// As provides a transport.Validator, whose method has the same name as Validate.
-func (t *Transport) As(target any) bool {
-	v, ok := target.(*transport.Validator)
-	if ok {
-		*v = validator(t.sides())
+// grouped is the part of memqueue that tells a bus whether its messages are meant for other processes.
+type grouped = interface{ HasGroups() bool }
+
+// As provides a transport.Validator, whose method has the same name as Validate, and the HasGroups of SendTo.
+func (t *Transport) As(target any) (ok bool) {
+	switch target := target.(type) {
+	case *transport.Validator:
+		*target = validator(t.sides())
+		return true
+	case *grouped:
+		*target, ok = transport.As[grouped](t.cfg.SendTo)
 	}
 	return ok
 }

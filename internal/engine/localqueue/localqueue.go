@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -60,8 +61,8 @@ func (g Groups) overlap(pattern string) bool {
 	return g.Take(pattern)
 }
 
-// grouped is a queue that several buses can share, as memqueue is.
-type grouped interface{ HasGroups() bool }
+// grouped is a queue that several buses can share, as memqueue is. It is an alias, so that a wrapper's As can provide it.
+type grouped = interface{ HasGroups() bool }
 
 // Queue is the in-process queue of a bus. It is safe for concurrent use.
 type Queue struct {
@@ -70,6 +71,8 @@ type Queue struct {
 	id      string
 	groups  Groups  // of this bus
 	shared  grouped // nil if the transport cannot tell
+
+	described sync.Map // has the names of this bus's entries as keys
 }
 
 // New returns the queue of a bus that declares these sources, or nil if the transport is not in process.
@@ -100,30 +103,48 @@ func (q *Queue) Describe(ctx context.Context, lease *engine.Lease) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	w := Worker{Owner: lease.Number(), Version: lease.Version(), Queue: q.id, Groups: q.groups}
-	err := q.entries.Put(ctx, strconv.FormatInt(w.Owner, 10), w, entryLife)
+	name := strconv.FormatInt(w.Owner, 10)
+	err := q.entries.Put(ctx, name, w, entryLife)
 	if errors.Is(err, storage.ErrNoMetadata) {
 		return nil
 	}
+	q.described.Store(name, true) // a failed call may have taken effect
 	return err
 }
 
-// Workers returns the live workers of a version that have another queue. Without the metadata table, there are none.
-func (q *Queue) Workers(ctx context.Context, version string) ([]Worker, error) {
+// Withdraw deletes the entries of a bus that has stopped, so that it does not count as lost. After an error,
+// they expire.
+func (q *Queue) Withdraw(ctx context.Context) {
+	for name := range q.described.Range {
+		if name, _ := name.(string); q.entries.Delete(ctx, name) != nil {
+			return
+		}
+	}
+}
+
+// Workers returns the workers of a version that have another queue. A lost one has no live lease, but has not been
+// stopped: it has crashed, or cannot reach the database. Without the metadata table, there are none.
+func (q *Queue) Workers(ctx context.Context, version string) (live, lost []Worker, err error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	workers, err := q.entries.All(ctx)
 	if errors.Is(err, storage.ErrNoMetadata) {
-		return nil, nil
+		return nil, nil, nil
 	}
 	workers = slices.DeleteFunc(workers, func(w Worker) bool { return w.Queue == q.id || w.Version != version })
 	if err != nil || len(workers) == 0 {
-		return nil, err
+		return nil, nil, err
 	}
-	live, err := q.store.Instances(ctx, storage.Outbox, version)
+	leases, err := q.store.Instances(ctx, storage.Outbox, version)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return slices.DeleteFunc(workers, func(w Worker) bool {
-		return !slices.ContainsFunc(live, func(in storage.Instance) bool { return in.Number == w.Owner })
-	}), nil
+	for _, w := range workers {
+		if slices.ContainsFunc(leases, func(in storage.Instance) bool { return in.Number == w.Owner }) {
+			live = append(live, w)
+		} else {
+			lost = append(lost, w)
+		}
+	}
+	return live, lost, nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -63,7 +64,7 @@ func pgpoolConfig(o own) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("testenv: the target of Pgpool-II: %w", err)
 	}
-	lines := append([]string{
+	lines := []string{
 		"backend_clustering_mode = 'streaming_replication'",
 		"backend_hostname0 = '" + host + "'",
 		"backend_port0 = " + port,
@@ -81,6 +82,10 @@ func pgpoolConfig(o own) (string, error) {
 		"logdir = '.'",
 		"work_dir = '.'",
 		"pool_passwd = ''",
-	}, o.settings...)
-	return strings.Join(lines, "\n") + "\n", nil
+	}
+	lines = slices.DeleteFunc(lines, func(line string) bool { // a repeated backend_flag does not replace the first
+		name, _, _ := strings.Cut(line, "=")
+		return slices.ContainsFunc(o.settings, func(given string) bool { return strings.HasPrefix(given, name+"=") })
+	})
+	return strings.Join(append(lines, o.settings...), "\n") + "\n", nil
 }

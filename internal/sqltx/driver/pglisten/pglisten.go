@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 )
 
 const (
@@ -16,15 +18,24 @@ const (
 	renewEvery = 30 * time.Second
 )
 
+// Configure undoes two settings of the application for a listener's connection. Its OnNotification would get gocap's
+// notifications. Its handler of contexts may send a cancel request, which an idle session ignores, and so delay a Stop.
+func Configure(cfg *pgx.ConnConfig) {
+	cfg.OnNotification = nil
+	cfg.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
+		return &pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn()}
+	}
+}
+
 // Run calls notified once it listens, and after each notification. It returns when ctx ends or conn fails.
-// The caller closes conn.
+// conn has the settings of Configure, and the caller closes it.
 func Run(ctx context.Context, conn *pgx.Conn, channel string, notified func()) error {
 	if err := listen(ctx, conn, channel); err != nil {
 		return err
 	}
 	notified() // for what it has missed so far
 	for {
-		if err := receive(ctx, conn, notified); err != nil {
+		if err := receive(ctx, conn, channel, notified); err != nil {
 			return err
 		}
 		if err := listen(ctx, conn, channel); err != nil {
@@ -41,14 +52,16 @@ func listen(ctx context.Context, conn *pgx.Conn, channel string) error {
 }
 
 // receive returns nil after renewEvery.
-func receive(ctx context.Context, conn *pgx.Conn, notified func()) error {
+func receive(ctx context.Context, conn *pgx.Conn, channel string, notified func()) error {
 	limited, cancel := context.WithTimeout(ctx, renewEvery)
 	defer cancel()
 	for {
-		_, err := conn.WaitForNotification(limited)
+		n, err := conn.WaitForNotification(limited)
 		switch {
 		case err == nil:
-			notified()
+			if n.Channel == channel { // a hook of the application may listen to others
+				notified()
+			}
 		case errors.Is(limited.Err(), context.DeadlineExceeded):
 			return ctx.Err()
 		default:

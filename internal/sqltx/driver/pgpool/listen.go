@@ -9,9 +9,12 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/driver/pglisten"
 )
 
+// listening is the key of a context value that marks the connection of a listener.
+type listening struct{}
+
 // Listen is pglisten.Run on a connection outside the pool.
 func (c *Connector) Listen(ctx context.Context, channel string, notified func()) error {
-	opened, err := c.Connect(ctx)
+	opened, err := c.Connect(context.WithValue(ctx, listening{}, true))
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/capbus/gocap/internal/sqltx/driver/pglisten"
 	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
 )
 
@@ -92,12 +93,15 @@ func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 		set:  missing(conn.RuntimeParams),
 		keep: conn.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement && conn.StatementCacheCapacity > 0,
 	}
-	reload := stdlib.OptionBeforeConnect(func(ctx context.Context, conn *pgx.ConnConfig) error {
+	reload := stdlib.OptionBeforeConnect(func(ctx context.Context, conn *pgx.ConnConfig) (err error) {
 		c.parsed.Reload(conn)
-		if c.parsed.BeforeConnect == nil {
-			return nil
+		if c.parsed.BeforeConnect != nil {
+			err = c.parsed.BeforeConnect(ctx, conn)
 		}
-		return c.parsed.BeforeConnect(ctx, conn)
+		if ctx.Value(listening{}) != nil {
+			pglisten.Configure(conn)
+		}
+		return err
 	})
 	c.Connector = stdlib.GetConnector(*conn, reload, stdlib.OptionAfterConnect(c.begin), stdlib.OptionShouldPing(func(ctx context.Context, p stdlib.ShouldPingParams) bool {
 		if pool.Check(ctx, markTaken(p.Conn), p.Conn.Ping) == nil {
