@@ -20,6 +20,7 @@ func (b *Bus) meetOtherProcesses(ctx context.Context, e *engines) {
 	if e.local == nil {
 		return
 	}
+	e.local.SetSources(e.sender.srcs) // with shards, they differ from the consumer's
 	if len(e.local.Groups()) == 0 {
 		e.dispatcher.NoticeWorkers(ctx)
 		return

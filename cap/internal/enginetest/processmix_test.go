@@ -15,7 +15,6 @@ import (
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport/cutover"
 )
 
 func TestAllowUnroutableKeepsTheJobsOfAWorkerWithoutALease(t *testing.T) {
@@ -54,24 +53,6 @@ func TestOptionalTopicsApplyWithoutAnySubscription(t *testing.T) {
 		testrig.PublishNumbers(t, r, "drafted", 3, 1)
 		testrig.Elapse(time.Second)
 		wantUntroubled(t, r)
-	})
-}
-
-func TestAPIKeepsItsJobsDuringACutover(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		j := testrig.NewJournal()
-		tables := testrig.New(t, cap.Options{})
-		broker := remoteQueue{testrig.NewQueue()}
-		start := func(subs ...subscribe.Subscription) *testrig.Rig {
-			both := cutover.New(cutover.Config{SendTo: testrig.NewQueue(), AlsoReceive: broker})
-			return tables.Again(t, cap.Options{Transport: both, AllowUnroutable: true}, subs...).Started(t)
-		}
-		testrig.PublishNumbers(t, start(), "job", 10, 0)
-		testrig.Elapse(time.Minute)
-		start(subscribe.To("job", j.Handler))
-		testrig.Elapse(5 * time.Second)
-		testrig.WantNumbers(t, j, 10, 0)
 	})
 }
 

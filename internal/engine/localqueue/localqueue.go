@@ -75,18 +75,22 @@ type Queue struct {
 	described sync.Map // has the names of this bus's entries as keys
 }
 
-// New returns the queue of a bus that declares these sources, or nil if the transport is not in process.
-func New(store storage.Storage, t transport.Transport, sources []transport.Source) *Queue {
+// New returns the queue of a bus, or nil if the transport is not in process.
+func New(store storage.Storage, t transport.Transport) *Queue {
 	id := t.Traits().LocalQueue
 	if id == "" {
 		return nil
 	}
 	q := &Queue{store: store, entries: metadata.Open[Worker](store, metadata.LocalQueues), id: id, groups: Groups{}}
 	q.shared, _ = transport.As[grouped](t)
+	return q
+}
+
+// SetSources gives the bus the groups that it has declared on the queue. It is called before the bus runs.
+func (q *Queue) SetSources(sources []transport.Source) {
 	for _, src := range sources {
 		q.groups[src.Group] = append(q.groups[src.Group], src.Topics...)
 	}
-	return q
 }
 
 // Groups returns those of this bus. The caller must not change them.

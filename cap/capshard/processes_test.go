@@ -1,0 +1,47 @@
+package capshard_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// process returns a service on the databases of s, with a memqueue of its own.
+func (s *service) process() *service {
+	other := &service{t: s.t, cfg: s.cfg}
+	other.cfg.Options.Transport = memqueue.New(memqueue.Config{})
+	other.cfg.Options.Registry = &subscribe.Registry{}
+	return other
+}
+
+func TestHomePassesOnTheJobsThatItsProcessLacks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		old := newService(t)
+		newer := old.process()
+		old.start(subscribe.To("usual", old.handle))
+		newer.start(subscribe.To("usual", newer.handle), subscribe.To("order", newer.handle))
+		pass(time.Minute)
+		old.publish("b", "1")
+		newer.want(5*time.Second, "b:1")
+	})
+}
+
+func TestShardPassesOnAReplyToTheAPI(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		api := newService(t)
+		api.process().start(subscribe.Reply("order", func(context.Context, string) (string, error) { return "done", nil }))
+		api.start(subscribe.Replies("answer"))
+		id := cap.NewID()
+		api.publish("b", "1", cap.WithID(id), cap.WithReplyTo("answer"))
+		if reply, err := cap.WaitReply[string](cap.ContextWithTenant(t.Context(), "b"), api.Home(), "answer", id); reply != "done" {
+			t.Fatalf("the reply is %q (%v)", reply, err)
+		}
+	})
+}
