@@ -72,13 +72,14 @@ func exclusively(ctx context.Context, s *harness.Service, db swarmDB, id string,
 	if err == nil {
 		err = f()
 	}
-	// Excuse a run that was cancelled or slow: it may have lost its lease, and another
-	// process may have started the order before this one noticed.
 	free := s.Store.DB().WithContext(context.WithoutCancel(ctx))
+	err = errors.Join(err, free.Exec("DELETE FROM working WHERE id = ? AND pid = ?", id, os.Getpid()).Error)
+	// Excuse a run that was cancelled or slow: it may have lost its lease, and another
+	// process may have started the order before this one noticed. The run lasts until its mark is deleted.
 	if ctx.Err() != nil || time.Since(begun) > swarmWindow/6 {
 		err = errors.Join(err, free.Exec("INSERT INTO cut VALUES (?, ?)", id, os.Getpid()).Error)
 	}
-	return errors.Join(err, free.Exec("DELETE FROM working WHERE id = ? AND pid = ?", id, os.Getpid()).Error)
+	return err
 }
 
 func markRunning(ctx context.Context, s *harness.Service, db swarmDB, id string) error {

@@ -37,6 +37,36 @@ func TestRedeliveryBehindLaterMessagesIsReported(t *testing.T) {
 	}
 }
 
+func TestDefaultOrderReportsOnlyMovedMessagesWithAKey(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{"", "k"} {
+		tr := open(t, rabbitmq.Config{})
+		src := transport.Source{Group: newName(), Topics: []string{"a"}, MayOrder: true}
+		must(t, tr.Declare(t.Context(), src))
+		for i := range 8 {
+			m := message("a", strconv.Itoa(i))
+			m.Headers[transport.HeaderSentTime] = "2026-01-01T00:00:00Z"
+			if key != "" {
+				m.Headers[transport.HeaderKey] = key
+			}
+			stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+		}
+		var got []string
+		for _, src.Window = range []int{6, 2, 8} {
+			c := receive(t, tr, src)
+			got = nil
+			for range src.Window {
+				got = append(got, string(c.next().Message().Body))
+			}
+			c.stop()
+		}
+		risks := strings.Join(tr.Audit(t.Context()).Risks, "\n")
+		if want := key != "" && !slices.IsSorted(got); strings.Contains(risks, "behind later ones") != want {
+			t.Errorf("with the key %q, the order is %v, and the risks are %q", key, got, risks)
+		}
+	}
+}
+
 // The bodies grow, so the window would shrink again while the messages of the first one return.
 func TestShrinkingWindowKeepsTheOrder(t *testing.T) {
 	t.Parallel()
