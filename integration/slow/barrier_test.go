@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -129,11 +130,13 @@ func (r read) mustFind(t *testing.T, name string) {
 	}
 }
 
-// statementCounter is a pgx.QueryTracer.
+// statementCounter is a pgx.QueryTracer. It leaves out the announcement of a publish, which follows in the background.
 type statementCounter struct{ atomic.Int64 }
 
-func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
-	c.Add(1)
+func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	if !strings.HasPrefix(data.SQL, "NOTIFY ") {
+		c.Add(1)
+	}
 	return ctx
 }
 
