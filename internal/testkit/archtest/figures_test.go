@@ -49,6 +49,8 @@ func benchWorkloads() map[string]benchWorkload {
 		"mysql-own-pool":   {service, "mysql own pool", []string{"by hand"}},
 		"one-row":          {"one row, 2 ms round trip", "postgres", []string{"by hand", "river"}},
 		"jobs":             {jobsStage, "postgres", []string{"river on pgx", "asynq"}},
+		"jobs-api":         {jobsAPIStage, "postgres", []string{"river on pgx"}},
+		"job-start":        {jobStartStage, "postgres", []string{"river"}},
 		"transaction":      {"transactional handler", "postgres", []string{"by hand, pipelined"}},
 		"batch":            {"batch handler", "postgres", []string{"raw"}},
 		"relay":            {"relay", "postgres", []string{"raw"}},
@@ -71,7 +73,10 @@ func benchWorkloads() map[string]benchWorkload {
 
 const (
 	peakStage = "peak of 200 clients"
-	jobsStage = "background jobs"
+
+	jobsStage     = "background jobs"
+	jobsAPIStage  = "API beside workers"
+	jobStartStage = "start of a job"
 )
 
 // singleRunCells returns the cells for a stage that has one run, and so no range. It returns "" for other stages.
@@ -81,7 +86,7 @@ func singleRunCells(r, base benchResult) string {
 		return fmt.Sprintf(" %.1f %% | %.2f |", r.Figures["% handled"], r.Rate/base.Rate)
 	case "ordered, 20 ms handler", "workers":
 		return fmt.Sprintf(" %s |", formatRate(r.Rate))
-	case "latency":
+	case "latency", jobStartStage:
 		return fmt.Sprintf(" %.1f | %.1f |", r.P50/1000, r.P99/1000)
 	case "database cost":
 		return fmt.Sprintf(" %s B | %s B |", formatRate(r.Figures["B of WAL"]), formatRate(r.Figures["B kept"]))
@@ -92,7 +97,7 @@ func singleRunCells(r, base benchResult) string {
 }
 
 // benchFigures formats table rows from results that one invocation of the benchmark has measured.
-// Those of jobsStage may come from an invocation of their own.
+// Those of background jobs may come from an invocation of their own.
 type benchFigures struct {
 	results []benchResult
 
@@ -108,7 +113,7 @@ func (f *benchFigures) find(w benchWorkload, variant string) (benchResult, error
 	}
 	r := found[0]
 	started := &f.started
-	if r.Stage == jobsStage {
+	if slices.Contains([]string{jobsStage, jobsAPIStage, jobStartStage}, r.Stage) {
 		started = &f.jobsStarted
 	}
 	switch {
