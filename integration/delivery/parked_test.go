@@ -52,6 +52,10 @@ func TestParkedMessagesCountAsFailedAndAreRetriedInBulk(t *testing.T) {
 	if first, _, err := op.Parked(t.Context(), "third", 1); err != nil || !first[0].Rejected || first[0].LastError != "broken" {
 		t.Fatalf("the first parked message is %+v: %v", first, err)
 	}
+	testwait.Eventually(t, "the listed message is back in its queue", func() bool {
+		r, err := op.RetryAllParked(t.Context(), "third", operator.Bulk{DryRun: true})
+		return err == nil && r.Done == n
+	})
 	retry(operator.Bulk{DryRun: true}, n)
 	retry(operator.Bulk{}, n) // each fails again, once
 	testwait.Eventually(t, "all are parked again", func() bool { return parked.Load() == 2*n })
