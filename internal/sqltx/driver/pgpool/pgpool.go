@@ -33,6 +33,12 @@ const readOnlyTransaction = "25006"
 // takenAt is when a connection was opened or last taken, among the custom data of pgx.
 const takenAt = "gocap.taken"
 
+// openedAt is when the opening of a connection began, among the custom data of pgx.
+const openedAt = "gocap.opened"
+
+// opening is the key of the context value that carries that time to begin.
+type opening struct{}
+
 // direct is a key in the custom data of each connection that has no pooler.
 const direct = "gocap.direct"
 
@@ -81,8 +87,13 @@ func (c *Connector) Keeps() bool { return c.keep && c.found.Load() && !c.pooled.
 // Pooled reports whether any connection has led to a pooler.
 func (c *Connector) Pooled() bool { return c.pooled.Load() }
 
-// Reconnect replaces each open connection before its next use.
+// Reconnect replaces each connection before its next use, also one that is still being opened.
 func (c *Connector) Reconnect() { c.pool.Moved() }
+
+// Connect implements driver.Connector.
+func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	return c.Connector.Connect(context.WithValue(ctx, opening{}, time.Now()))
+}
 
 func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 	if conn.ConnectTimeout == 0 {
@@ -104,7 +115,8 @@ func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 		return err
 	})
 	c.Connector = stdlib.GetConnector(*conn, reload, stdlib.OptionAfterConnect(c.begin), stdlib.OptionShouldPing(func(ctx context.Context, p stdlib.ShouldPingParams) bool {
-		if pool.Check(ctx, markTaken(p.Conn), p.Conn.Ping) == nil {
+		opened, _ := p.Conn.PgConn().CustomData()[openedAt].(time.Time)
+		if !pool.MovedSince(opened) && pool.Check(ctx, markTaken(p.Conn), p.Conn.Ping) == nil {
 			return false
 		}
 		ended, end := context.WithCancel(ctx)
@@ -143,7 +155,7 @@ func (t tracer) TraceQueryEnd(_ context.Context, conn *pgx.Conn, data pgx.TraceQ
 	}
 	var answer *pgconn.PgError
 	if errors.As(data.Err, &answer) && answer.Code == readOnlyTransaction {
-		t.pool.Moved() // this one, too: its time counts from when it was taken
+		t.pool.Moved()
 	}
 }
 
@@ -164,6 +176,7 @@ func missing(given map[string]string) string {
 // number of the session reveals a pooler, which gives the client one of its own.
 func (c *Connector) begin(ctx context.Context, conn *pgx.Conn) error {
 	markTaken(conn)
+	conn.PgConn().CustomData()[openedAt] = ctx.Value(opening{})
 	if c.zone != nil {
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: &pgtype.TimestampCodec{ScanLocation: c.zone}})
 	}

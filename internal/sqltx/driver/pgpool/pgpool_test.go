@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -187,5 +188,28 @@ func TestConnectionsToReadOnlyServerAreReplaced(t *testing.T) {
 	}
 	if now := sessions(); !slices.Equal(now, after) {
 		t.Errorf("new connections are not used again: %v, then %v", after, now)
+	}
+}
+
+// Its hook has already chosen the user that Reconnect is meant to replace.
+func TestReconnectReplacesAConnectionThatIsBeingOpened(t *testing.T) {
+	t.Parallel()
+	cfg, err := Parse(testenv.Postgres(t))
+	must(t, err)
+	var connector *Connector
+	var once sync.Once
+	cfg.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+		once.Do(connector.Reconnect)
+		return nil
+	}
+	connector = cfg.Connector(nil)
+	db := sql.OpenDB(connector)
+	t.Cleanup(func() { must(t, db.Close()) })
+
+	var first, second int
+	must(t, db.QueryRowContext(t.Context(), "SELECT pg_backend_pid()").Scan(&first))
+	must(t, db.QueryRowContext(t.Context(), "SELECT pg_backend_pid()").Scan(&second))
+	if first == second {
+		t.Error("the connection was used again")
 	}
 }

@@ -78,7 +78,8 @@ func (p *Pool) Moved() {
 	p.moved.Store(&now)
 }
 
-// MovedSince reports whether Moved was called after a connection was opened.
+// MovedSince reports whether Moved was called after the opening of a connection began. The
+// connection may then have the former server or user, even if it became ready later.
 func (p *Pool) MovedSince(opened time.Time) bool { return before(opened, p.moved.Load()) }
 
 // Check reports why a connection cannot be used that has been idle since the given time.
