@@ -19,6 +19,7 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -111,6 +112,59 @@ func TestHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
 	s.expect("the next message, which is protected", "", 3)
 	if calls.Load() != 3 {
 		t.Errorf("%d calls, want 1 for the first message and 2 for the next", calls.Load())
+	}
+}
+
+func TestFailingHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
+	t.Parallel()
+	for name, last := range map[string]func(context.Context, *site, *sql.Tx) error{
+		"an error":  func(context.Context, *site, *sql.Tx) error { return errPlanned },
+		"a snooze":  func(context.Context, *site, *sql.Tx) error { return subscribe.Snooze(0) },
+		"a panic":   func(context.Context, *site, *sql.Tx) error { panic(errPlanned) },
+		"a publish": func(ctx context.Context, s *site, tx *sql.Tx) error { return s.bus.Publish(ctx, tx, "insert", 9) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for _, s := range []*site{newSite(t, "own mariadb"), newOpaqueSite(t)} {
+				s.start()
+				s.addHidingTriggers()
+				var calls atomic.Int32
+				handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error {
+					if calls.Add(1) > 1 {
+						return insert(ctx, tx, 3)
+					}
+					if err := errors.Join(s.insertLosingDeadlock(ctx, tx), insert(ctx, tx, 3)); err != nil {
+						return err
+					}
+					return last(ctx, s, tx)
+				})
+				s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+				s.expect(s.kind, "has hidden a deadlock", 3)
+			}
+		})
+	}
+}
+
+func TestFailingHandlerIsRepeatedBesideANewTriggerThatHasHiddenNothing(t *testing.T) {
+	t.Parallel()
+	for _, s := range []*site{newSite(t, "own mariadb"), newOpaqueSite(t)} {
+		s.start()
+		s.addHidingTriggers()
+		var calls atomic.Int32
+		handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error {
+			switch calls.Add(1) {
+			case 1:
+				return s.losingDeadlock(ctx, tx, func() error {
+					_, err := tx.ExecContext(ctx, "UPDATE stock SET n = n + 1 WHERE id = 2")
+					return err
+				})
+			case 2:
+				return cmp.Or(insert(ctx, tx, 3), errPlanned)
+			}
+			return insert(ctx, tx, 3)
+		})
+		s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+		s.expect(s.kind, "", 3)
 	}
 }
 

@@ -84,8 +84,30 @@ func (t *inboxTx) blameStoredCode(ctx context.Context, err error) error {
 	if !endedOnServer || t.noAutocommit || t.s.d.IsConflict(err) {
 		return err
 	}
-	if t.s.auditStoredCode(ctx, t.tx) == nil && !t.s.codeThatHides().Possible {
+	if !t.mayHaveCodeThatHides(ctx) {
 		return err
 	}
 	return fmt.Errorf("%w (%w)", commitguard.ErrEndedUnseen, err)
+}
+
+var _ commitguard.Prober = (*inboxTx)(nil)
+
+// EndedUnseen implements commitguard.Prober. It is the rule of blameStoredCode for a transaction that records no outcome.
+func (t *inboxTx) EndedUnseen(ctx context.Context) bool {
+	watcher, ok := t.s.watcher()
+	if !ok || t.noAutocommit || t.s.opened.WatchesTx {
+		return false
+	}
+	unseen := false
+	err := t.session.Finish(ctx, func() error {
+		open, err := watcher.IsOpen(ctx, t.exec)
+		unseen = err == nil && !open && t.mayHaveCodeThatHides(ctx)
+		return err
+	})
+	return err == nil && unseen
+}
+
+// mayHaveCodeThatHides repeats the audit, and reports true if that fails.
+func (t *inboxTx) mayHaveCodeThatHides(ctx context.Context) bool {
+	return t.s.auditStoredCode(ctx, t.tx) != nil || t.s.codeThatHides().Possible
 }
