@@ -58,8 +58,10 @@ type history struct {
 	visits        map[*subscription][]*visit
 	outcomes      map[*subscription][]outcome
 	disturbances  []*disturbance
-	lives         []*process     // those that have started
-	timerUpdates  []*timerUpdate // in the order of their locks
+	lives         []*process          // those that have started
+	timerUpdates  []*timerUpdate      // in the order of their locks
+	firedTimers   []transport.Message // A negative retention deletes their rows.
+	sentTicks     []string            // their scheduled times, for the same reason
 	workersChange workersChange
 	ticksPaused   time.Duration
 	interruptions []interruption

@@ -185,7 +185,7 @@ func drawScenario(seed uint64) *scenario {
 	if sc.workers == leastDefaultWorkers && d.percent(60) {
 		sc.workers = 0
 	}
-	sc.deletesSent = !sc.schedules && d.percent(30) // The checks of schedules and timers read their sent rows.
+	sc.deletesSent = d.percent(30)
 	return sc
 }
 

@@ -103,6 +103,9 @@ func (w *world) checkTimers(ctx context.Context) {
 	for _, r := range w.store.Records(storage.Outbox) {
 		stored[w.plaintext(ctx, r.ID.String(), r.Body)] = true
 	}
+	for _, m := range w.firedTimers {
+		stored[w.plaintext(ctx, m.ID, m.Body)] = true
+	}
 	for i, u := range w.timerUpdates {
 		if !u.committed && stored[u.body] {
 			w.violate(phantom, "timer %+v was rolled back, and has fired", u)
@@ -148,6 +151,12 @@ func (w *world) checkTicks() {
 				w.violate(sentEarly, "the occurrence of %v was published %v early", at, r.Age-time.Since(at))
 			}
 		}
+	}
+	for _, header := range w.sentTicks {
+		scheduled, err := time.Parse(time.RFC3339Nano, header)
+		w.expectNoError("read the scheduled time", err)
+		at := w.now() - time.Since(scheduled)
+		published[at] = max(published[at], 1)
 	}
 	for at, n := range published {
 		if n > 1 || (at+startTime)%tickInterval != 0 {
