@@ -205,3 +205,23 @@ func TestALargeBacklogIsListedWithoutTheHistory(t *testing.T) {
 	sqltest.ListsLargeBacklog(t, s)
 	checkPlans(t, pool, rec.Take())
 }
+
+func TestMessageIsFoundAmongManyTopics(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	onBothPools(t, func(t *testing.T, params string) {
+		t.Helper()
+		for _, topics := range []int{3, 350} {
+			s, pool, _ := recorded(t, params)
+			createNumbers(t, s)
+			sqltest.Exec(t, s, fmt.Sprintf(`INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at, size, headers, body)
+				SELECT UNHEX(LPAD(k, 32, '0')), 'v1', 'g', 's', k %% %d, k, 2, 1, 1, 9e18, 2, '{}', ''
+				FROM (SELECT 5 * a.i + b.i + 1 AS k FROM n AS a JOIN n AS b WHERE b.i < 5) AS c WHERE k <= %d ORDER BY k`, topics, sqltest.ManyRows),
+				"ANALYZE TABLE cap_received")
+			reads(t, pool, fmt.Sprint(topics, " topics"), sqltest.ManyRows/2, func() error {
+				sqltest.FindsMessagesAtOnce(t, s)
+				return nil
+			})
+		}
+	})
+}

@@ -30,5 +30,5 @@ func TestPlansAndSettingsOnMySQL(t *testing.T) {
 	t.Parallel()
 	testenv.RerunOnMySQL(t, "TestConformanceWithUnusualSessionSettings/gbk",
 		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows",
-		"TestLargeBacklogsAreNotRead", "TestSagasTimersAndMetadataReadFewRows", "TestCountCanSkipSucceededRows")
+		"TestLargeBacklogsAreNotRead", "TestSagasTimersAndMetadataReadFewRows", "TestCountCanSkipSucceededRows", "TestMessageIsFoundAmongManyTopics")
 }

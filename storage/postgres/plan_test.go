@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -265,4 +266,13 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 	_, err = conn.Exec(t.Context(), `ANALYZE`)
 	must(t, err)
 	checkPlans(t, conn, list, "analyzed")
+}
+
+func TestMessageIsFoundAmongManyTopics(t *testing.T) {
+	t.Parallel()
+	_, conn, _ := grown(t)
+	s := onPool(t, conn.Config().ConnString(), unprepared())
+	sqltest.Exec(t, s, "TRUNCATE cap_received", fmt.Sprintf(`INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at, headers, body)
+		SELECT gen_random_uuid(), 'v1', 'g', 's', i %% 1000, i::text::bytea, 2, now(), now(), now(), '{}', '' FROM generate_series(1, %d) AS i`, sqltest.ManyRows))
+	sqltest.FindsMessagesAtOnce(t, s)
 }

@@ -208,3 +208,23 @@ func TestALargeBacklogIsListedWithoutTheHistory(t *testing.T) {
 	sqltest.ListsLargeBacklog(t, s)
 	checkOperatorPlans(t, pool, rec.Take())
 }
+
+func TestMessageIsFoundAmongManyTopics(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	rec, pool, s := recorded(t)
+	const fill = `INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at, headers, body)
+		WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)
+		SELECT randomblob(16), 'v1', 'g', 's', i % 1000, i, 2, 1, 1, 9e18, x'', x'' FROM n`
+	_, err := pool.ExecContext(t.Context(), fill, sqltest.ManyRows)
+	must(t, err)
+	sqltest.FindsMessagesAtOnce(t, s)
+	statements := rec.Take()
+	checkOperatorPlans(t, pool, statements)
+	for text := range statements {
+		// A search for only the scope reads all entries of the scope before.
+		if plan := planOf(t, pool, text); strings.Contains(text, "RECURSIVE q") && strings.Count(plan, "name,message_id)>") != 2 {
+			t.Errorf("plan of %s:\n  %s", text, plan)
+		}
+	}
+}

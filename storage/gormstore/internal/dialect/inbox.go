@@ -1,6 +1,8 @@
 package dialect
 
 import (
+	"context"
+	"database/sql"
 	"math/bits"
 	"strings"
 
@@ -10,22 +12,24 @@ import (
 // MessageScope is where a message id is unique.
 type MessageScope struct{ Version, Group, Subscriber, Topic string }
 
-// ScopeFinder is a dialect that reads the prefixes of the inbox's unique index in one statement.
-type ScopeFinder interface {
-	// Scopes selects at most MaxScannedQueues+1 of them, each with whether it has the message.
-	Scopes(messageID []byte) Query
+// ReadScopes implements Operator.MessageScopes with a statement that selects up to limit scopes, each with whether it has the message.
+func ReadScopes(ctx context.Context, db Querier, most int, statement func(limit int) Query) (found []MessageScope, tooMany bool, err error) {
+	read := 0
+	err = statement(most+1).Each(ctx, db, func(rows *sql.Rows) error {
+		var at MessageScope
+		var has bool
+		err := rows.Scan(&at.Version, &at.Group, &at.Subscriber, &at.Topic, &has)
+		read++
+		if has {
+			found = append(found, at)
+		}
+		return err
+	})
+	return found, read > most, err
 }
 
 // MessageBytes are given as bytes where message ids are bytes.
 type MessageBytes string
-
-// NextScope selects the next prefix of the inbox's unique index.
-func (o OperatorSQL) NextScope(l MessageScope) Query {
-	key := []string{`version`, `group_name`, `subscriber`, `name`}
-	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`group_name`) + `, ` + o.Text(`subscriber`) + `, ` + o.Text(`name`) +
-		` FROM ` + o.From(ByMessage) + ` WHERE ` + o.After(key, l.Version, l.Group, l.Subscriber, l.Topic) +
-		` ORDER BY ` + strings.Join(key, `, `) + ` LIMIT 1`)
-}
 
 // NextSubscriber selects the next subscriber of a group in the inbox's unique index.
 func (o OperatorSQL) NextSubscriber(version, group, after string) Query {

@@ -2,7 +2,6 @@ package dialect
 
 import (
 	"context"
-	"strings"
 
 	"github.com/capbus/gocap/storage"
 )
@@ -33,14 +32,13 @@ type Builder interface {
 	Bytes(constant string) string
 	// Size is how many bytes headers and body have.
 	Size() string
-	// IDIn, HasPrefix and After return conditions. After compares in index order.
+	// IDIn and HasPrefix return conditions.
 	IDIn(ids []storage.ID) string
 	// IDBytes is the row's id as 16 bytes.
 	IDBytes() string
 	// AssignHeaders is the SET clause that replaces the headers.
 	AssignHeaders(headers []byte) string
 	HasPrefix(column, prefix string) string
-	After(columns []string, values ...string) string
 	// BodyMayHaveWord returns the condition for storage.Page.BodyWord, apart from escapes. It passes a body of
 	// more than storage.SearchedBodyBytes unread, which bounds the cost of a statement.
 	BodyMayHaveWord(word string) string
@@ -107,15 +105,6 @@ type OperatorSQL struct {
 	Builder
 
 	Box storage.Box
-}
-
-// RowAfter implements Builder.After with a row comparison.
-func RowAfter(w Builder, columns []string, values []string) string {
-	list := make([]string, len(values))
-	for i, v := range values {
-		list[i] = w.Add(v, "text")
-	}
-	return `(` + strings.Join(columns, `, `) + `) > (` + strings.Join(list, `, `) + `)`
 }
 
 // UpdateOrDelete returns the statement of Builder.Change.

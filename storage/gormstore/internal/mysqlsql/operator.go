@@ -97,12 +97,6 @@ func (w *builder) HasPrefix(column, prefix string) string {
 	return "LEFT(" + column + ", " + w.Add(len(prefix), "bigint") + ") = " + w.Add(prefix, "text")
 }
 
-func (w *builder) After(columns []string, values ...string) string {
-	text, args := rowAfter(columns, byteArgs(values))
-	w.args = append(w.args, args...)
-	return text
-}
-
 // rowAfter has a range of the index for each column: a comparison of all as
 // one row would not use it.
 func rowAfter(columns []string, values []any) (string, []any) {

@@ -22,11 +22,13 @@ func (d *postgres) Ranges(_ context.Context, _ dialect.Querier, _ storage.Box, v
 	return dialect.OneVersion(version), nil
 }
 
-var _ dialect.ScopeFinder = (*postgres)(nil)
+func (d *postgres) MessageScopes(ctx context.Context, db dialect.Querier, messageID string, most int) ([]dialect.MessageScope, bool, error) {
+	return dialect.ReadScopes(ctx, db, most, func(limit int) dialect.Query { return d.scopes([]byte(messageID), limit) })
+}
 
-// Scopes skips through the unique index. Both lookups ask for its order, so that they use it
+// scopes skips through the unique index. Both lookups ask for its order, so that they use it
 // whatever the table's statistics say.
-func (d *postgres) Scopes(messageID []byte) dialect.Query {
+func (d *postgres) scopes(messageID []byte, limit int) dialect.Query {
 	const scope, previous = `version, group_name, subscriber, name`, `q.version, q.group_name, q.subscriber, q.name`
 	w := &builder{d: d, b: storage.Inbox}
 	next := func(after string) string {
@@ -36,7 +38,7 @@ func (d *postgres) Scopes(messageID []byte) dialect.Query {
 	has := `(SELECT (` + scope + `, message_id) = ` + wanted + ` FROM ` + w.Table() + ` WHERE (` + scope + `, message_id) >= ` + wanted +
 		` ORDER BY ` + scope + `, message_id LIMIT 1)`
 	return w.Query(`WITH RECURSIVE q AS (` + next(`'', '', '', ''`) + ` UNION ALL SELECT n.* FROM q, LATERAL ` + next(previous) + ` AS n)` +
-		` SELECT ` + scope + `, ` + has + ` IS TRUE FROM q LIMIT ` + strconv.Itoa(dialect.MaxScannedQueues+1))
+		` SELECT ` + scope + `, ` + has + ` IS TRUE FROM q LIMIT ` + strconv.Itoa(limit))
 }
 
 func (w *builder) Add(v any, typ string) string {
@@ -81,10 +83,6 @@ func (w *builder) IDIn(ids []storage.ID) string {
 
 func (w *builder) HasPrefix(column, prefix string) string {
 	return `starts_with(` + column + `, ` + w.Add(prefix, "text") + `)`
-}
-
-func (w *builder) After(columns []string, values ...string) string {
-	return dialect.RowAfter(w, columns, values)
 }
 
 func (w *builder) From(dialect.Index) string { return w.Table() }

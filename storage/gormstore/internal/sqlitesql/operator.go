@@ -22,6 +22,26 @@ func (d *sqlite) Ranges(_ context.Context, _ dialect.Querier, _ storage.Box, ver
 	return dialect.OneVersion(version), nil
 }
 
+func (d *sqlite) MessageScopes(ctx context.Context, db dialect.Querier, messageID string, most int) ([]dialect.MessageScope, bool, error) {
+	return dialect.ReadScopes(ctx, db, most, func(limit int) dialect.Query { return d.scopes(messageID, limit) })
+}
+
+// scopes skips through the unique index. SQLite begins a search for a greater row value at the equal entries, and reads
+// them all. So the value ends in a blob, which sorts after every message id. Without the plus signs, which
+// remove the columns' affinity, the search would use only the version.
+func (d *sqlite) scopes(messageID string, limit int) dialect.Query {
+	const scope, previous = `version, group_name, subscriber, name`, `+p.version, +p.group_name, +p.subscriber, +p.name`
+	w := &builder{d: d, b: storage.Inbox}
+	next := func(after string) string {
+		return `(SELECT seq FROM ` + w.Table() + ` WHERE (` + scope + `, message_id) > (` + after + `, x'00') ORDER BY ` + scope + `, message_id LIMIT 1)`
+	}
+	rows := ` FROM q CROSS JOIN ` + w.Table() + ` AS p ON p.seq = q.k`
+	names := w.Text(`p.version`) + `, ` + w.Text(`p.group_name`) + `, ` + w.Text(`p.subscriber`) + `, ` + w.Text(`p.name`)
+	has := `EXISTS (SELECT 1 FROM ` + w.Table() + ` WHERE (` + scope + `, message_id) = (` + previous + `, ` + w.Add(messageID, "text") + `))`
+	return w.Query(`WITH RECURSIVE q(k) AS (SELECT ` + next(`'', '', '', ''`) + ` UNION ALL SELECT ` + next(previous) + rows +
+		` LIMIT ` + strconv.Itoa(limit) + `) SELECT ` + names + `, ` + has + rows)
+}
+
 func (w *builder) Add(v any, _ string) string {
 	if m, ok := v.(dialect.MessageBytes); ok {
 		v = string(m)
@@ -68,10 +88,6 @@ func (w *builder) IDIn(ids []storage.ID) string {
 // HasPrefix: of texts, substr would count characters.
 func (w *builder) HasPrefix(column, prefix string) string {
 	return `substr(CAST(` + column + ` AS BLOB), 1, ` + w.Add(len(prefix), "bigint") + `) = ` + w.Add([]byte(prefix), "bytea")
-}
-
-func (w *builder) After(columns []string, values ...string) string {
-	return dialect.RowAfter(w, columns, values)
 }
 
 func (w *builder) FirstRows(ordered string, n int) string {
