@@ -266,25 +266,42 @@ func (s *Step) nameSubscriptions() {
 	}
 }
 
-// addSubscribers adds the groups that should get a message, but have no row of it.
+// addSubscribers adds the groups that should get a message, but have no row of it. A group gets a message once, so one
+// row stands for all services that have the group, as shards do.
 func (t *tracer) addSubscribers(s *Step) {
 	serviceOf := map[string]string{} // by instance, because services may share tables
 	expect := func(instance, pattern string, want Delivery) {
 		serviceOf[instance] = cmp.Or(serviceOf[instance], want.Service)
-		known := slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Service == want.Service && d.Group == want.Group })
+		known := slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool {
+			return d.Group == want.Group && (d.Service == want.Service || d.Received != nil && !d.Received.isInHomeInbox())
+		})
 		if !known && serviceOf[instance] == want.Service && s.Topic != "" && transport.Match(pattern, s.Topic) {
 			s.Deliveries = append(s.Deliveries, &want)
 		}
 	}
-	for _, o := range t.services.without(t.flow.Failed) {
+	services := t.services.without(t.flow.Failed)
+	for _, o := range services {
 		for _, in := range t.groups[o.service].instances {
 			for _, sub := range in.Subscriptions {
-				expect(in.ID, sub.Topic, Delivery{Service: o.service, Group: sub.Group, BrokerRetry: sub.BrokerRetry})
+				if !sub.forwardsToShards() {
+					expect(in.ID, sub.Topic, Delivery{Service: o.service, Group: sub.Group, BrokerRetry: sub.BrokerRetry})
+				}
 			}
 		}
 		for _, g := range t.groups[o.service].stopped {
 			for _, topic := range g.Topics {
-				expect(g.Instance, topic, Delivery{Service: o.service, Group: g.Name, BrokerRetry: g.BrokerRetry, Stopped: true})
+				if !g.Forwards {
+					expect(g.Instance, topic, Delivery{Service: o.service, Group: g.Name, BrokerRetry: g.BrokerRetry, Stopped: true})
+				}
+			}
+		}
+	}
+	for _, o := range services { // a pause of the home bus holds back what the shards expect
+		for _, in := range t.groups[o.service].instances {
+			for _, sub := range in.Subscriptions {
+				if sub.forwardsToShards() && slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Group == sub.Group }) {
+					expect(in.ID, sub.Topic, Delivery{Service: o.service, Group: sub.Group})
+				}
 			}
 		}
 	}

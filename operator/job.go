@@ -61,6 +61,7 @@ func (o *Operator) job(ctx context.Context, id string) (Job, error) {
 		return Job{}, err
 	}
 	published = slices.DeleteFunc(published, awaitsDeletion)
+	received = slices.DeleteFunc(received, func(r *storage.Row) bool { return o.messageOf(Received, r).wasForwarded() })
 	known := len(received)
 	if len(published) > 0 {
 		received = slices.DeleteFunc(received, func(r *storage.Row) bool { return isRequestedAgain(r, published[0]) })
@@ -143,6 +144,8 @@ func receivedState(r *storage.Row, m *Message) JobState {
 		return JobSucceeded
 	case m.State == Failed:
 		return JobFailed
+	case m.isInHomeInbox():
+		return JobWaiting
 	case m.Running:
 		return JobRunning
 	case m.State == Retrying:

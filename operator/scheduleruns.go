@@ -157,7 +157,9 @@ type receivedRuns struct {
 
 func (r receivedRuns) subscribes(topic string) bool {
 	return slices.ContainsFunc(r.instances, func(in Instance) bool {
-		return slices.ContainsFunc(in.Subscriptions, func(s Subscription) bool { return !s.BrokerRetry && transport.Match(s.Topic, topic) })
+		return slices.ContainsFunc(in.Subscriptions, func(s Subscription) bool {
+			return !s.BrokerRetry && !s.forwardsToShards() && transport.Match(s.Topic, topic)
+		})
 	})
 }
 
@@ -173,7 +175,7 @@ func (o *Operator) receivedRuns(ctx context.Context, list []ScheduleHistory) (fo
 				return found, err
 			}
 			var runs []ScheduleRun
-			for _, m := range l.Messages {
+			for _, m := range slices.DeleteFunc(l.Messages, (*Message).wasForwarded) {
 				runs = append(runs, o.runOf(ctx, run.Time, m))
 			}
 			found.byMessage[run.MessageID] = runs

@@ -114,7 +114,7 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 		for _, topic := range in.Publishes {
 			add(topic, Link{})
 		}
-		for _, s := range in.Subscriptions {
+		for _, s := range slices.DeleteFunc(slices.Clone(in.Subscriptions), Subscription.forwardsToShards) {
 			l := Link{Group: s.Group, Running: true}
 			if i := slices.IndexFunc(in.Queues, func(q QueueDepth) bool { return q.Group == s.Group }); i >= 0 {
 				l.Parked = in.Queues[i].Parked

@@ -27,6 +27,8 @@ type KnownGroup struct {
 	Topics      []string `json:"topics"` // may be patterns
 	BrokerRetry bool     `json:"broker_retry,omitempty"`
 	Program     string   `json:"program,omitempty"`
+	// Forwards means that the group's subscription is the ShardForwarder.
+	Forwards bool `json:"forwards,omitempty"`
 	// Handlers is empty for a group that only relays messages, and in entries of 0.11.0 or earlier.
 	Handlers []KnownHandler `json:"handlers,omitempty"`
 }
