@@ -137,3 +137,23 @@ func TestQueueOnAStoppedNodeIsNotLost(t *testing.T) {
 	testwait.Eventually(t, "the queue is back", func() bool { return tr.Declare(t.Context(), src) == nil })
 	wantLostQueues(t, tr)
 }
+
+func TestQueueThatTheBrokerMayDeleteNeedsItsReceiver(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change func(*rabbitmq.Config)
+		want   bool
+	}{
+		"the default": {func(*rabbitmq.Config) {}, false},
+		"AsIs":        {func(c *rabbitmq.Config) { c.Queue = rabbitmq.AsIs }, true},
+		"AutoDelete":  {func(c *rabbitmq.Config) { c.AMQP.Queue.AutoDelete = true }, true},
+		"Exclusive":   {func(c *rabbitmq.Config) { c.AMQP.Queue.Exclusive = true }, true},
+		"x-expires":   {func(c *rabbitmq.Config) { c.AMQP.Queue.Arguments = amqp091.Table{"x-expires": 60_000} }, true},
+	} {
+		cfg := rabbitmq.Config{AMQP: wmamqp.NewDurablePubSubConfig("amqp://127.0.0.1/shop", nil), Queue: rabbitmq.Classic}
+		c.change(&cfg)
+		if got := rabbitmq.New(cfg).Traits().NeedsReceiver; got != c.want {
+			t.Errorf("%s: NeedsReceiver is %t", name, got)
+		}
+	}
+}

@@ -148,7 +148,7 @@ func (t *Transport) Traits() transport.Traits {
 		MaxMessage:   t.cfg.MaxMessageBytes,
 
 		PipelinesKeys: t.cfg.UnlimitedQuorumQueues,
-		NeedsReceiver: t.cfg.deletesUnusedQueues(),
+		NeedsReceiver: !t.cfg.declaresLastingQueues(),
 	}
 }
 
