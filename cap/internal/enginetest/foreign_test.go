@@ -87,6 +87,38 @@ func TestReusedIDIsKeptInOneBatchAndAfterAFailedComparison(t *testing.T) {
 	})
 }
 
+func TestStopDuringAComparisonIsNoWarningAndKeepsTheMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := testrig.New(t, cap.Options{})
+		j := testrig.NewJournal()
+		comparing := make(chan struct{})
+		store := faultstore.Wrap(r.Store, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			if f.MessageID == "" {
+				return r.Store.List(ctx, f, p)
+			}
+			close(comparing)
+			<-ctx.Done()
+			return storage.Listing{}, ctx.Err()
+		}})
+		var log testrig.LockedBuffer
+		stopping := r.Again(t, cap.Options{Storage: store, Logger: log.Logger()}, subscribe.To("t", j.Handler)).Started(t)
+		sendForeign(t, r, "100", `"first"`)
+		sent := make(chan error, 1) // memqueue answers once the receiver has acknowledged the message
+		go func() {
+			sent <- errors.Join(r.Queue.Send(t.Context(), []*transport.Message{{ID: "100", Topic: "t", Body: []byte(`"second"`)}})...)
+		}()
+		<-comparing
+		testrig.MustDo(t, stopping.Stop(t.Context()))
+		if log.Has("messages not stored") {
+			t.Errorf("the stop was logged as a failure:\n%s", log.String())
+		}
+		if <-sent == nil {
+			t.Error("the message was acknowledged without a comparison")
+		}
+	})
+}
+
 func TestReusedIDIsKeptWhenItWaitedForItsSubscription(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
