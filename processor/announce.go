@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
@@ -18,8 +19,8 @@ const (
 	announceGapPerCommit, announceGapLimit = 4 * time.Millisecond, 250 * time.Millisecond
 	// If the end of a transaction cannot be observed, its rows are announced at this interval and for this long.
 	announceBlindGap, announceBlindFor = 15 * time.Millisecond, 50 * time.Millisecond
-	// announceTimeout bounds an announcement, and is the gap after one that has failed.
-	announceTimeout = time.Second
+	// announceGapAfterFailure keeps announcements from adding load to a database that fails.
+	announceGapAfterFailure = time.Second
 	// relistenLimit is the longest wait before a failed listener connects again.
 	relistenLimit = 10 * time.Second
 )
@@ -97,7 +98,7 @@ func (a *Announcer) announce() {
 	if !needed {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), announceTimeout) //nolint:forbidigo // it serves many callers
+	ctx, cancel := context.WithTimeout(context.Background(), engine.StatementTimeout) //nolint:forbidigo // it serves many callers
 	defer cancel()
 	err := a.store.Announce(ctx, a.version)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -106,7 +107,7 @@ func (a *Announcer) announce() {
 	}
 	if err != nil {
 		a.log.LogAttrs(ctx, slog.LevelDebug, "announcing messages failed; the workers' next poll finds them", slog.Any("err", err))
-		gap = announceTimeout
+		gap = announceGapAfterFailure
 	}
 	time.AfterFunc(gap, a.announce)
 }
