@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"testing"
 
 	"github.com/capbus/gocap/cap"
@@ -29,7 +28,7 @@ func TestCoordinatorsStartTogether(t *testing.T) {
 		harness.Concurrently(len(buses), len(buses), func(i int) { errs[i] = buses[i].Start(t.Context()) })
 		for i, err := range errs {
 			harness.Must(t, err)
-			harness.Must(t, buses[i].Stop(context.WithoutCancel(t.Context())))
+			harness.Stop(t, buses[i])
 		}
 	})
 }
