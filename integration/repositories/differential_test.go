@@ -236,8 +236,17 @@ func (s *site) result() (data, failures []string) {
 	harness.WaitIdle(s.T, db)
 	data = append(harness.Strings(s.T, db, "SELECT cents FROM accounts ORDER BY id"), harness.Strings(s.T, db, "SELECT n FROM items ORDER BY n")...)
 	failures = harness.Strings(s.T, db, "SELECT last_error FROM cap_received WHERE status = ?", int(storage.Failed))
-	harness.Must(s.T, errors.Join(db.Exec("DELETE FROM items").Error, db.Exec("DELETE FROM cap_received").Error, db.Exec("UPDATE accounts SET cents = 0").Error))
+	harness.Must(s.T, errors.Join(db.Exec(s.emptyItems()).Error, db.Exec("DELETE FROM cap_received").Error, db.Exec("UPDATE accounts SET cents = 0").Error))
 	return data, failures
+}
+
+// emptyItems returns a statement that leaves no deleted rows for InnoDB to purge. An insert locks a deleted row
+// with its key, and the purge turns that lock into a gap lock. A program could then deadlock on the plain pool.
+func (s *site) emptyItems() string {
+	if s.is("mysql") {
+		return "TRUNCATE TABLE items"
+	}
+	return "DELETE FROM items"
 }
 
 // TestSameDataAsOnThePlainPool runs random programs on the plain pool, and in a handler that fails once.
