@@ -89,11 +89,11 @@ func (c connection) Send(ctx context.Context, msgs []*transport.Message) []error
 		switch c.recordSend(ctx, m); {
 		case m.Topic == resultTopic && c.optionalResults, m.Topic == draftTopic:
 			errs[i] = transport.ErrUnroutable
-		case m.Topic == resultTopic: // Another service consumes it, and those of the next two cases.
-		case m.Topic == tickTopic:
+		case m.Topic == tickTopic && c.deletesSent: // Otherwise the checks require its row.
 			c.locked(func() { c.sentTicks = append(c.sentTicks, m.Headers[transport.HeaderScheduledTime]) })
-		case m.Topic == timerTopic:
+		case m.Topic == timerTopic && c.deletesSent:
 			c.locked(func() { c.firedTimers = append(c.firedTimers, transport.Message{ID: m.ID, Body: slices.Clone(m.Body)}) })
+		case m.Topic == resultTopic, m.Topic == tickTopic, m.Topic == timerTopic: // Another service consumes it.
 		case c.durableBroker:
 			c.broker.queue.Inject(m)
 		default:
