@@ -19,13 +19,18 @@ import (
 
 // These values of scenario.storage choose the server and the pool, for gocap and for the hand-written code alike.
 const (
-	onMySQL   = "mysql"          // mysql.Open
-	onOwnPool = "mysql own pool" // gormstore.New on gorm's usual DSN
-	onMariaDB = "mariadb"        // mysql.Open on the server of the flag -mysql
+	onMySQL          = "mysql"            // mysql.Open
+	onOwnPool        = "mysql own pool"   // gormstore.New on gorm's usual DSN
+	onMariaDB        = "mariadb"          // mysql.Open on the server of the flag -mysql
+	onMariaDBOwnPool = "mariadb own pool" // gormstore.New on that server
 )
 
 func (s *site) usesMySQLDriver() bool {
-	return s.sc.storage == onMySQL || s.sc.storage == onOwnPool || s.sc.storage == onMariaDB
+	return s.sc.storage == onMySQL || s.sc.storage == onOwnPool || s.usesMariaDB()
+}
+
+func (s *site) usesMariaDB() bool {
+	return s.sc.storage == onMariaDB || s.sc.storage == onMariaDBOwnPool
 }
 
 // mysqlNode is started by the first variant that needs it, and serves all.
@@ -55,7 +60,7 @@ func (n *mysqlNode) remove() (err error) {
 
 // mysqlDSN makes a database on the scenario's server, and returns gorm's usual DSN for it.
 func (s *site) mysqlDSN(ctx context.Context, delay time.Duration) (dsn string, err error) {
-	if s.sc.storage != onMariaDB {
+	if !s.usesMariaDB() {
 		if s.o.mysql, err = s.o.mysqlNode.address(ctx); err != nil {
 			return "", err
 		}
@@ -86,7 +91,7 @@ func (s *site) mysqlStore(ctx context.Context, delay time.Duration, cfg *gorm.Co
 		return nil, err
 	}
 	open := mysql.Open
-	if s.sc.storage == onOwnPool {
+	if s.sc.storage == onOwnPool || s.sc.storage == onMariaDBOwnPool {
 		open = openOwnPool
 	}
 	store, err := open(dsn, mysql.Config{MaxConns: serviceConns, GORM: cfg})
