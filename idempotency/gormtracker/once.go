@@ -54,18 +54,19 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 	if _, err := t.table(ctx, t.pool); err != nil { // before the transaction takes a connection
 		return err
 	}
-	tx := t.db.Session(&gorm.Session{NewDB: true, Context: ctxtx.Without(ctx)}).Begin() // on ContextDB, a savepoint would lose the key
-	if tx.Error != nil {
-		return tx.Error
+	tx, ended, err := t.begin(ctx)
+	if err != nil {
+		return err
 	}
 	c, err := txOf(tx)
 	if err != nil {
+		ended(err)
 		return err
 	}
 	committing := false
 	defer func() {
 		if !committing {
-			_ = await.Error(ctx, replyGrace, c.Rollback)
+			ended(await.Error(ctx, replyGrace, c.Rollback))
 		}
 	}()
 	inOnce := func(ctx context.Context) error { return ctxtx.CallInOnce(ctx, fn) }
@@ -73,7 +74,9 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 		return err
 	}
 	committing = true
-	return t.unlessCancelled(ctx, await.Error(ctx, replyGrace, func() error { return tx.Commit().Error }))
+	err = await.Error(ctx, replyGrace, func() error { return tx.Commit().Error })
+	ended(err)
+	return t.unlessCancelled(ctx, err)
 }
 
 // asMade returns fn's error as fn made it, and others with the operation.

@@ -27,6 +27,8 @@ type foundTable struct {
 	qualified atomic.Pointer[dialect]   // set once, unless Config.Schema is given
 	verified  atomic.Pointer[time.Time] // nil without Migrate
 	differs   atomic.Bool               // from what Migrate has verified
+
+	missesRollbacks atomic.Pointer[bool] // nil until the server has been asked
 }
 
 // table returns the statements to run on c. They name the schema, so that a search_path or

@@ -13,6 +13,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
@@ -21,7 +22,7 @@ import (
 
 // proxySQL models one habit of ProxySQL. It answers SET TRANSACTION with OK, sends it before the next
 // statement, and drops the connection if the server refuses it. It also counts the client's round trips.
-type proxySQL struct{ trips atomic.Int64 }
+type proxySQL struct{ trips, autocommitChanges atomic.Int64 }
 
 // Parts of MySQL's protocol.
 const (
@@ -74,6 +75,9 @@ func (p *proxySQL) forwardRequests(client, server net.Conn, intercepts *atomic.B
 		command := request[headerSize:]
 		if !bytes.HasPrefix(command, []byte{closeStatement}) {
 			p.trips.Add(1)
+		}
+		if bytes.HasPrefix(command, []byte("\x03SET autocommit")) {
+			p.autocommitChanges.Add(1)
 		}
 		if bytes.HasPrefix(command, []byte("\x03SET TRANSACTION")) {
 			deferred = request
@@ -215,6 +219,60 @@ func TestRoundTripsOfARequest(t *testing.T) {
 		harness.Must(t, tx.Commit().Error)
 		if got := p.trips.Load(); got != want {
 			t.Errorf("%d round trips, want %d", got, want)
+		}
+	})
+}
+
+func TestEachFurtherPublishOfInTxSendsOnlyItsInsert(t *testing.T) {
+	t.Parallel()
+	behindProxySQL(t, func(t *testing.T, p *proxied) {
+		t.Helper()
+		want := int64(1)
+		if p.ownPool {
+			want++ // the insert is prepared
+		}
+		if p.ownPool && !harness.Mentions(harness.Strings(t, p.store.DB(), "SELECT VERSION()"), "MariaDB") {
+			want += 2 // the probe
+		}
+		bus := harness.NewBus(t, p.store, newQueue())
+		harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
+			harness.Must(t, bus.Publish(ctx, tx, "order", 1))
+			p.trips.Store(0)
+			harness.Must(t, bus.Publish(ctx, tx, "order", 2))
+			if got := p.trips.Load(); got != want {
+				t.Errorf("%d round trips, want %d", got, want)
+			}
+			return nil
+		}))
+		wantRows(t, p.store.DB(), "cap_published", 2)
+	})
+}
+
+func TestPublishWithoutATransactionKeepsAutocommitOn(t *testing.T) {
+	t.Parallel()
+	behindProxySQL(t, func(t *testing.T, p *proxied) {
+		t.Helper()
+		bus := harness.NewBus(t, p.store, newQueue())
+		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "order", 1))
+		if n := p.autocommitChanges.Load(); n != 0 {
+			t.Errorf("%d changes of autocommit, want none", n)
+		}
+	})
+}
+
+func TestTrackerTurnsAutocommitOffOnlyOnAnOwnMariaDBPool(t *testing.T) {
+	t.Parallel()
+	behindProxySQL(t, func(t *testing.T, p *proxied) {
+		t.Helper()
+		var want int64
+		if p.ownPool && harness.Mentions(harness.Strings(t, p.store.DB(), "SELECT VERSION()"), "MariaDB") {
+			want = 2
+		}
+		tracker := gormtracker.New(p.store.DB(), gormtracker.Config{})
+		harness.Must(t, tracker.Migrate(t.Context()))
+		harness.Must(t, tracker.Once(t.Context(), "key", func(context.Context) error { return nil }))
+		if got := p.autocommitChanges.Load(); got != want {
+			t.Errorf("%d changes of autocommit, want %d", got, want)
 		}
 	})
 }

@@ -66,6 +66,7 @@ func (c *tripCounter) relay(client net.Conn, target string) {
 	replies.Go(func() { _, _ = io.Copy(client, server) })
 	trips := 0
 	inHandler := false
+	toggled := false // the transaction lasts until autocommit is on again
 	for buf := make([]byte, 64<<10); ; {
 		n, err := client.Read(buf)
 		if err != nil {
@@ -73,14 +74,17 @@ func (c *tripCounter) relay(client net.Conn, target string) {
 		}
 		trips++
 		request := bytes.ToLower(buf[:n]) // it may have several statements
-		if bytes.Contains(request, []byte("begin")) || bytes.Contains(request, []byte("set transaction isolation")) {
+		begins := bytes.Contains(request, []byte("begin")) || bytes.Contains(request, []byte("set transaction isolation"))
+		turnsOff := bytes.Contains(request, []byte("autocommit = 0"))
+		if turnsOff || begins && !toggled {
 			trips = 1
 			inHandler = false
 		}
+		toggled = turnsOff || toggled && !bytes.Contains(request, []byte("autocommit = 1"))
 		switch {
 		case bytes.Contains(request, []byte("marked update")):
 			inHandler = true
-		case inHandler && bytes.Contains(request, []byte("commit")):
+		case inHandler && !toggled && bytes.Contains(request, []byte("commit")):
 			c.note(trips)
 			inHandler = false
 		}
@@ -123,7 +127,7 @@ func openCounted(t *testing.T, kind, dsn string) *gormstore.Store {
 // The handler makes an update and an insert, each in gorm's default transaction.
 func TestRoundTripsOfAHandler(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8, "own postgres": 8, "own mariadb": 12} {
+	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8, "own postgres": 8, "own mariadb": 14} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var counter tripCounter
@@ -139,6 +143,9 @@ func TestRoundTripsOfAHandler(t *testing.T) {
 				dsn = cfg.FormatDSN()
 			}
 			s := newService(t, openCounted(t, kind, dsn))
+			if kind == "own mariadb" && !harness.Mentions(harness.Strings(t, s.db, "SELECT VERSION()"), "MariaDB") {
+				want -= 2 // MySQL keeps autocommit on
+			}
 			s.start(func(ctx context.Context, n int64) error {
 				update := s.db.WithContext(ctx).Model(&effect{}).Where("n = ?", n-1).Update("tenant", fmt.Sprint("marked update", n))
 				return errors.Join(update.Error, s.record(ctx, n))

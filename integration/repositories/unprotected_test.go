@@ -15,11 +15,12 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
-	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -77,27 +78,98 @@ func TestUnstartedBusRefusesThatTransactionUnlessLossIsAllowed(t *testing.T) {
 	harness.Must(t, publish(gormstore.Config{AllowLoss: true}))
 }
 
-func TestStartRefusesAReplacedPoolBesideCodeThatHidesDeadlocks(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, "own mariadb")
-	s.addHidingTriggers()
+// behindWrapper returns a site on the same pool, whose store cannot turn autocommit off.
+func (s *site) behindWrapper() *site {
 	pool, err := s.store.DB().DB()
-	harness.Must(t, err)
-	store := storeOn(t, gormmysql.New(gormmysql.Config{Conn: &wrapperPool{pool}}))
+	harness.Must(s.T, err)
+	wrapped := &site{T: s.T, kind: s.kind + " behind a wrapper"}
+	wrapped.store = storeOn(s.T, gormmysql.New(gormmysql.Config{Conn: &wrapperPool{pool}}))
+	s.Cleanup(func() { harness.Must(s.T, wrapped.store.Close()) })
+	wrapped.sql = wrapped.store.ContextSQLDB()
+	wrapped.gorm = wrapped.store.ContextDB()
+	return wrapped
+}
+
+func wrappedSites(t *testing.T) []*site {
+	t.Helper()
+	return []*site{newSite(t, "own mariadb").behindWrapper(), newOpaqueSite(t).behindWrapper()}
+}
+
+// startError returns the result of starting a bus on a store, and stops that bus.
+func startError(t *testing.T, store *gormstore.Store) error {
+	t.Helper()
 	bus, err := cap.New(cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{})})
 	harness.Must(t, err)
-	s.refused("Start", bus.Start(t.Context()), "replaces gorm's pool")
-	harness.Must(t, errors.Join(bus.Stop(t.Context()), store.Close()))
+	defer harness.Stop(t, bus)
+	return bus.Start(t.Context())
+}
+
+func TestStartRefusesAReplacedPoolBesideCodeThatHidesDeadlocks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "own mariadb").behindWrapper()
+	s.addHidingTriggers()
+	s.refused("Start", startError(t, s.store), "replaces gorm's pool")
+}
+
+func TestTrackerRefusesAReplacedPoolBesideCodeThatHidesDeadlocks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "own mariadb").behindWrapper()
+	s.addHidingTriggers()
+	tracker := gormtracker.New(s.store.DB(), gormtracker.Config{})
+	harness.Must(t, tracker.Migrate(t.Context()))
+	once := func() error { return tracker.Once(t.Context(), "key", func(context.Context) error { return nil }) }
+	s.refused("Once", once(), "trigger reserves")
+	s.dropHidingTriggers()
+	harness.Must(t, once())
+}
+
+func (s *site) dropHidingTriggers() {
+	harness.Must(s.T, errors.Join(s.gorm.Exec("DROP TRIGGER reserves").Error, s.gorm.Exec("DROP TRIGGER reserves_first").Error))
+}
+
+// asLeastPrivileged returns a site on the same database, whose user may only read and change rows.
+func (s *site) asLeastPrivileged() *site {
+	cfg, err := mysqldriver.ParseDSN(testenv.MySQL(s.T))
+	harness.Must(s.T, err)
+	cfg.DBName = harness.Strings(s.T, s.gorm, "SELECT DATABASE()")[0]
+	cfg.User = cfg.DBName
+	cfg.Passwd = "pw"
+	harness.Must(s.T, s.gorm.Exec("CREATE USER "+cfg.User+" IDENTIFIED BY 'pw'").Error)
+	s.Cleanup(func() { harness.Must(s.T, s.gorm.Exec("DROP USER "+cfg.User).Error) })
+	harness.Must(s.T, s.gorm.Exec("GRANT SELECT, INSERT, UPDATE, DELETE ON "+cfg.DBName+".* TO "+cfg.User).Error)
+	pool, err := sql.Open("mysql", cfg.FormatDSN())
+	harness.Must(s.T, err)
+	limited := &site{T: s.T, kind: s.kind}
+	limited.store, err = mysql.OpenDB(pool, gormstore.Config{})
+	harness.Must(s.T, err)
+	s.Cleanup(func() { harness.Must(s.T, errors.Join(limited.store.Close(), pool.Close())) })
+	return limited
+}
+
+func TestUnreadableCodeKeepsABusFromStartingOnlyBehindAWrapper(t *testing.T) {
+	t.Parallel()
+	admin := newSite(t, "own mariadb")
+	admin.start() // it creates the tables
+	harness.Stop(t, admin.bus)
+	plain := admin.asLeastPrivileged()
+	s := plain.behindWrapper()
+	s.start()
+	admin.addHidingTriggers()
+
+	harness.Must(t, startError(t, plain.store))
+	s.refused("Check", s.store.Check(t.Context()), "may not read trigger reserves")
+	s.commits("the running bus", func(ctx context.Context) error { return insert(ctx, s.sql, 1) }, 1)
+	s.refused("Start", startError(t, plain.behindWrapper().store), "may not read trigger reserves")
 }
 
 func TestHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "own mariadb")
+	s := newSite(t, "own mariadb").behindWrapper()
 	s.start()
 	s.addHidingTriggers()
 	var calls atomic.Int32
 	handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error {
-		if calls.Add(1) <= 2 {
+		if calls.Add(1) == 1 {
 			if err := s.insertLosingDeadlock(ctx, tx); err != nil {
 				return err
 			}
@@ -108,37 +180,26 @@ func TestHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
 
 	s.handle("run", run)
 	s.expect("the first message", "has hidden a deadlock", 3)
+	s.refused("InTx", s.bus.InTx(t.Context(), func(context.Context, cap.Tx) error { return nil }), "trigger reserves")
+
 	s.handle("run", run)
-	s.expect("the next message, which is protected", "", 3)
-	if calls.Load() != 3 {
-		t.Errorf("%d calls, want 1 for the first message and 2 for the next", calls.Load())
+	testwait.Eventually(t, "the next message is put off", func() bool {
+		return harness.Mentions(harness.Strings(t, s.gorm, "SELECT COALESCE(last_error, '') FROM cap_received"), "trigger reserves")
+	})
+	s.dropHidingTriggers()
+	s.expect("the next message, after the remedy", "", 3)
+	if calls.Load() != 2 {
+		t.Errorf("%d calls, want one for each message", calls.Load())
 	}
 }
 
 func TestFailingHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
 	t.Parallel()
-	for name, last := range map[string]func(context.Context, *site, *sql.Tx) error{
-		"an error":  func(context.Context, *site, *sql.Tx) error { return errPlanned },
-		"a snooze":  func(context.Context, *site, *sql.Tx) error { return subscribe.Snooze(0) },
-		"a panic":   func(context.Context, *site, *sql.Tx) error { panic(errPlanned) },
-		"a publish": func(ctx context.Context, s *site, tx *sql.Tx) error { return s.bus.Publish(ctx, tx, "insert", 9) },
-	} {
+	for name, last := range failures() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for _, s := range []*site{newSite(t, "own mariadb"), newOpaqueSite(t)} {
-				s.start()
-				s.addHidingTriggers()
-				var calls atomic.Int32
-				handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error {
-					if calls.Add(1) > 1 {
-						return insert(ctx, tx, 3)
-					}
-					if err := errors.Join(s.insertLosingDeadlock(ctx, tx), insert(ctx, tx, 3)); err != nil {
-						return err
-					}
-					return last(ctx, s, tx)
-				})
-				s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+			for _, s := range wrappedSites(t) {
+				s.failAfterANewTriggersDeadlock(last)
 				s.expect(s.kind, "has hidden a deadlock", 3)
 			}
 		})
@@ -147,7 +208,7 @@ func TestFailingHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testin
 
 func TestFailingHandlerIsRepeatedBesideANewTriggerThatHasHiddenNothing(t *testing.T) {
 	t.Parallel()
-	for _, s := range []*site{newSite(t, "own mariadb"), newOpaqueSite(t)} {
+	for _, s := range wrappedSites(t) {
 		s.start()
 		s.addHidingTriggers()
 		var calls atomic.Int32
@@ -176,7 +237,7 @@ func TestUnstartedBusNoticesTheRemedy(t *testing.T) {
 	bus := harness.NewBus(t, s.store, nil)
 	harness.Must(t, bus.Migrate(t.Context()))
 	s.refused("before the remedy", publishInOwnTx(t.Context(), bus, s.store.DB(), 9), "trigger reserves")
-	harness.Must(t, errors.Join(s.gorm.Exec("DROP TRIGGER reserves").Error, s.gorm.Exec("DROP TRIGGER reserves_first").Error))
+	s.dropHidingTriggers()
 	testwait.Eventually(t, "the transaction is accepted", func() bool { return publishInOwnTx(t.Context(), bus, s.store.DB(), 9) == nil })
 }
 

@@ -150,7 +150,7 @@ func (w *writer) insert(ctx context.Context, avoider dialect.DuplicateAvoider, r
 			return 0, err
 		}
 	}
-	if err := w.s.d.CheckTx(ctx, w.exec); err != nil {
+	if err := w.checkBeforeInsert(ctx); err != nil {
 		return 0, err
 	}
 	if q.Text == "" {

@@ -16,7 +16,7 @@ type deferrer func(query string, args []any, explain func(error) error) error
 // settleOrDefer leaves a success to Commit, unless the handler's role must be restored between the two.
 func (s *Store) settleOrDefer(ctx context.Context, tx dialect.Conn, later deferrer, m storage.Member, outcomes []storage.Outcome) error {
 	d, ok := s.d.(dialect.RowCounter)
-	if !ok || len(outcomes) == 0 || !outcomes[0].CommitFollows || outcomes[0].Kind != storage.Succeed || !inOneStatement(outcomes) {
+	if !ok || !isLastStatement(outcomes) || outcomes[0].Kind != storage.Succeed {
 		return s.settleInHandlerTx(ctx, tx, m, outcomes)
 	}
 	err := s.withRole(ctx, tx, func(role roleState) error {

@@ -2,54 +2,55 @@ package gormstore
 
 import (
 	"context"
-	"database/sql"
-	"database/sql/driver"
 
-	"github.com/capbus/gocap/internal/util/await"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/tx/loan"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// Without autocommit, the statements after a hidden deadlock form a second transaction, which lacks the guard and is rolled back.
+// On the application's own MariaDB pool, the store cannot stop the statements that follow a hidden deadlock in a plain
+// transaction. So Begin turns autocommit off, and the transaction commits only if it still has its guard.
 
-// A loan is a connection that a transaction has to itself.
-type loan struct {
-	conn *sql.Conn
-	// giveBack takes false unless the transaction has ended without an error.
-	giveBack func(sound bool)
+// needsAutocommitOff is for a transaction that Begin gets ctx for. One without statements of the application checks each of
+// its inserts instead, which takes no round trip, unless the database is known to have code that may hide a deadlock.
+func (s *Store) needsAutocommitOff(ctx context.Context) bool {
+	if !s.missesRollbacks() || !s.hasPlainPool() {
+		return false
+	}
+	return !commitguard.IsOnlyForMessages(ctx) || s.codeThatHides().Possible
 }
 
-// borrow takes a connection from the pool.
-func borrow(ctx context.Context, pool *sql.DB) (*loan, error) {
-	conn, err := pool.Conn(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return &loan{conn, func(bool) { _ = conn.Close() }}, nil // it fails only if the connection is closed already
+// missesRollbacks reports whether the server can end a transaction without an error, on a pool that does not watch for that.
+func (s *Store) missesRollbacks() bool {
+	_, hides := s.watcher()
+	return hides && !s.opened.WatchesTx
 }
 
-// turnOffAutocommit lasts until the connection is given back. After an error, it has been given back.
-func (l *loan) turnOffAutocommit(ctx context.Context) error {
-	giveBack := l.giveBack
-	l.giveBack = func(sound bool) {
-		if sound && l.turnOnAutocommit(ctx) == nil {
-			giveBack(true)
-			return
-		}
-		// Turning autocommit on would commit a transaction that is still open, so the connection is closed instead.
-		await.Done(ctx, endGrace, func() {
-			_ = l.conn.Raw(func(any) error { return driver.ErrBadConn })
-			giveBack(false)
-		})
+// hasPlainPool is false behind a wrapper, whose connections would return to the pool before autocommit is on again.
+func (s *Store) hasPlainPool() bool { return loan.PlainPool(s.db) != nil }
+
+// checkBeforeInsert is the dialect's CheckTx, which takes a round trip without autocommit. A transaction that the store has
+// begun needs only the driver's status. That is stale after an ignored error, but the commit then fails.
+func (w *writer) checkBeforeInsert(ctx context.Context) error {
+	if !w.s.missesRollbacks() || !w.s.hasPlainPool() || w.SharedSession() == nil {
+		return w.s.d.CheckTx(ctx, w.exec)
 	}
-	_, err := l.conn.ExecContext(ctx, "SET autocommit = 0")
-	if err != nil {
-		l.giveBack(false)
+	watcher, _ := w.s.watcher()
+	open, err := watcher.IsOpen(ctx, w.exec)
+	if err == nil && !open {
+		return dialect.ErrEndedByServer
 	}
 	return err
 }
 
-func (l *loan) turnOnAutocommit(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, rollbackTimeout)
-	defer cancel()
-	_, err := l.conn.ExecContext(ctx, "SET autocommit = 1")
-	return err
+// recordWithNewGuard is for outcomes that need several statements, or after which the store runs others. A trigger on the
+// store's own tables could hide a deadlock in one of them, and the next would begin a second transaction.
+func (t *inboxTx) recordWithNewGuard(ctx context.Context, m storage.Member, outcomes []storage.Outcome) error {
+	if err := t.s.checkGuard(ctx, t.tx); err != nil {
+		return err
+	}
+	_, err := t.s.d.BeginGuard().Affected(ctx, t.tx)
+	t.guardChecked = err != nil // MariaDB refuses a savepoint in a transaction that has used an Aria table
+	return t.s.settleAfterGuard(ctx, t.tx, m, outcomes)
 }

@@ -2,26 +2,24 @@ package gormstore
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 
 	"github.com/capbus/gocap/internal/sqltx/database/durable"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// After MariaDB has hidden a deadlock, it commits each later statement by itself. On the application's own pool, the store
-// cannot stop the statements of a plain transaction. So where the database has code that can hide a deadlock, Begin turns
-// autocommit off, and the store refuses the transactions for which it cannot do that.
+// This file deals with the transactions on the application's own MariaDB pool for which the store cannot turn autocommit
+// off: those that the application begins, and those behind a wrapper. It refuses them beside code that can hide a deadlock.
 
 // auditStoredCode updates storedCode.
 func (s *Store) auditStoredCode(ctx context.Context, on dialect.Querier) error {
-	d, ok := s.d.(dialect.TxProber)
-	if !ok || !d.HidesRollbacks() || s.opened.WatchesTx {
+	if !s.missesRollbacks() {
 		return nil
 	}
-	found, err := d.FindCodeThatHides(ctx, on)
+	found, err := mysqltx.FindCodeThatHides(ctx, on)
 	if err == nil {
 		s.storedCode.Store(&found)
 	}
@@ -29,11 +27,11 @@ func (s *Store) auditStoredCode(ctx context.Context, on dialect.Querier) error {
 }
 
 // codeThatHides returns the zero value until the store has found any.
-func (s *Store) codeThatHides() dialect.CodeThatHides {
+func (s *Store) codeThatHides() mysqltx.CodeThatHides {
 	if found := s.storedCode.Load(); found != nil {
 		return *found
 	}
-	return dialect.CodeThatHides{}
+	return mysqltx.CodeThatHides{}
 }
 
 // refusedCode returns the name of a trigger or routine beside which a transaction needs protection, or "".
@@ -55,25 +53,42 @@ func (w *writer) checkCommitIsSeen() error {
 	if code == "" || w.SharedSession() != nil {
 		return nil
 	}
-	// A process without Start would otherwise never notice that the code has been corrected.
-	const audit task = "audit"
-	w.s.background.start(audit, func(ctx context.Context) error { return w.s.auditStoredCode(ctx, w.s.reader) })
+	w.s.auditStoredCodeAgain()
 	return hiddenDeadlockRefusal(code, "that the application has begun on its own pool", "begin it with Bus.JoinTx or on ContextDB, use mysql.Open")
 }
 
-// checkPoolIsPlain refuses a pool on which beginOn cannot turn autocommit off.
-func (s *Store) checkPoolIsPlain() error {
-	code := s.refusedCode()
-	if code == "" || s.hasPlainPool() {
-		return nil
-	}
-	return hiddenDeadlockRefusal(code, "behind a plugin or wrapper that replaces gorm's pool", "use mysql.Open")
+// auditStoredCodeAgain follows a refusal. A process without Start would otherwise never notice that the code has been corrected.
+func (s *Store) auditStoredCodeAgain() {
+	const audit task = "audit"
+	s.background.start(audit, func(ctx context.Context) error { return s.auditStoredCode(ctx, s.reader) })
 }
 
-func (s *Store) hasPlainPool() bool {
-	pool, _ := belowStatementCache(s.db.Statement.ConnPool)
-	_, plain := pool.(*sql.DB)
-	return plain
+const behindWrapper = "behind a plugin or wrapper that replaces gorm's pool"
+
+// checkBeginIsProtected refuses a transaction for the application's statements behind a wrapper.
+func (s *Store) checkBeginIsProtected(ctx context.Context) error {
+	code := s.refusedCode()
+	if code == "" || s.hasPlainPool() || commitguard.IsOnlyForMessages(ctx) {
+		return nil
+	}
+	s.auditStoredCodeAgain() //nolint:contextcheck // its task outlives the call
+	return hiddenDeadlockRefusal(code, behindWrapper, "use mysql.Open")
+}
+
+// checkPoolIsPlain keeps a bus from starting behind a wrapper. Unlike Begin it also refuses code that the user may not read,
+// which is usually harmless and so must not stop a running service.
+func (s *Store) checkPoolIsPlain() error {
+	code := s.codeThatHides()
+	switch {
+	case s.cfg.AllowLoss || s.hasPlainPool():
+		return nil
+	case code.Name != "":
+		return hiddenDeadlockRefusal(code.Name, behindWrapper, "use mysql.Open")
+	case code.Unreadable != "":
+		return durable.Refusal(fmt.Sprintf("the user may not read %s, in which a DO statement could hide a deadlock; MariaDB would then commit only "+
+			"a part of a transaction %s; give the store the plain pool, use mysql.Open, let the user read that code", code.Unreadable, behindWrapper))
+	}
+	return nil
 }
 
 // blameStoredCode keeps a handler from being repeated if its transaction has ended with autocommit on, beside code

@@ -66,7 +66,7 @@ func guarantees() []guarantee {
 		storage: stored("inboxtx/commit", "inboxtx/lost", "race/tx-or-takeover").and(proofs{
 			"sqlite":   shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/sqlite", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/sqlite"),
 			"postgres": shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/postgres", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/postgres", "storage/postgres.TestHandlerEndingItsTransactionDoesNotSucceed"),
-			"mysql":    shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/mariadb", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/mariadb", "storage/mysql.TestSettleAfterADeadlock"),
+			"mysql":    shown("integration/tx.TestHandlerTransactionCommitsOnlyOnSuccess/mariadb", "integration/tx.TestLostLeaseRollsBackHandlerTransaction/mariadb", "storage/mysql.TestSettleAfterADeadlock", "integration/repositories.TestHandlerIsRepeatedWholeHoweverItEndsAfterANewTriggersDeadlock"),
 			"pgxstore": shown("storage/pgxstore.TestWritesCommitOnlyWithTheSuccess", "storage/pgxstore.TestLostMessageCommitsNothing", "integration/pgx.TestEveryFormOfHandlerHasOneEffect"),
 			"mongodb":  shown("integration/mongodb.TestOnlyASuccessCommitsWritesAndPublishes"),
 		}),

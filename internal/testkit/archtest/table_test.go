@@ -47,6 +47,7 @@ const (
 	drivers   = "internal/sqltx/driver/*"
 	tenantkey = "idempotency/internal/tenantkey"
 	nativetx  = "internal/sqltx/tx/nativetx"
+	loan      = "internal/sqltx/tx/loan"
 )
 
 // table is the dependency rule. A package belongs to the most exact row, so naming a group
@@ -70,6 +71,7 @@ func table() []row {
 		{pkg: "internal/sqltx"},
 		{pkg: "internal/message/contract", ours: downFrom("message", "transport"), testOurs: []string{"codec/*"}},
 		{pkg: nativetx, ours: downFrom("sqltx"), mods: []string{modGorm}},
+		{pkg: loan, ours: downFrom("sqltx"), mods: []string{modGorm}},
 		{pkg: "internal/schedule/calendar", mods: []string{modCron}},
 		{pkg: testkit + "*", ours: helpers("storage"), testOurs: []string{"storage/memstore"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
@@ -200,11 +202,11 @@ func adapter(pkg, suite string, mods ...string) row {
 	contract, _, _ := strings.Cut(pkg, "/")
 	r := row{pkg: pkg, ours: helpers(contract, pkg), mods: mods, testOurs: []string{suite}}
 	if slices.Contains(mods, "*") {
-		r.ours = append(r.ours, drivers, nativetx)
+		r.ours = append(r.ours, drivers, nativetx, loan)
 	}
 	switch pkg {
 	case "storage/gormstore/*":
-		r.ours = append(r.ours, nativetx)
+		r.ours = append(r.ours, nativetx, loan)
 	case "storage/*":
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	case "transport/*":

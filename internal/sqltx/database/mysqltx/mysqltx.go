@@ -1,4 +1,4 @@
-// Package mysqltx holds what the SQL store and its MySQL pool both know of a handler's transaction.
+// Package mysqltx holds what the SQL store, its MySQL pool and the SQL tracker know of a transaction on MySQL or MariaDB.
 package mysqltx
 
 // Guard is the first statement of a transaction that the store begins for application code.
@@ -15,3 +15,6 @@ const (
 
 // Nested and a number make the savepoint that package txsession sets for a repository's transaction.
 const Nested = "SAVEPOINT cap_nested_"
+
+// Watched marks the connections of the store's MySQL pool, which refuse the statements that follow a hidden deadlock.
+type Watched interface{ WatchesTx() }

@@ -46,6 +46,8 @@ type Backend struct {
 	Begin func(ctx context.Context, opts *sql.TxOptions) (Tx, error)
 	// Bind is that of txsession.FromContext.
 	Bind func(tx any) (txsession.Scope, error)
+	// MissesRollbacks, if set, reports whether a transaction that has just begun can end without an error.
+	MissesRollbacks func(ctx context.Context, tx Tx) (bool, error)
 	// Err, if set, is the result of every call.
 	Err error
 

@@ -1,6 +1,7 @@
 package ctxpool
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -156,9 +157,10 @@ type streamedRows struct {
 	scanner
 
 	real     *sql.Rows
-	names    []string     // nil until they are asked for, which database/sql does before the first row
-	types    []ColumnType // nil until they are asked for
-	advanced bool         // real is at the next result set already
+	check    func(error) error // see transaction.watch
+	names    []string          // nil until they are asked for, which database/sql does before the first row
+	types    []ColumnType      // nil until they are asked for
+	advanced bool              // real is at the next result set already
 }
 
 func (r *streamedRows) describe(column int) ColumnType {
@@ -178,7 +180,12 @@ func (r *streamedRows) Columns() []string {
 	return r.names
 }
 
-func (r *streamedRows) Close() error           { return final(r.real.Close()) }
+func (r *streamedRows) Close() error {
+	err := r.real.Close()
+	lost := r.check(cmp.Or(err, r.real.Err()))
+	return final(cmp.Or(err, lost))
+}
+
 func (r *streamedRows) HasNextResultSet() bool { return r.advanced }
 
 func (r *streamedRows) Next(dest []driver.Value) error {

@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -21,6 +22,9 @@ func (s IDSet) Add(ids []storage.ID) {
 
 // ErrOutsideTx means that a statement with Completion.InTx has found that its transaction had ended before.
 var ErrOutsideTx = errors.New("the transaction had ended")
+
+// ErrEndedByServer means that a check has found no transaction, although the application has not ended it.
+var ErrEndedByServer = fmt.Errorf("%w: the server has ended it, for a deadlock perhaps", storage.ErrTxDone)
 
 // Completion identifies the owner that records outcomes. Done receives the changed
 // ids.

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/sqltx/database/dberror"
 	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -86,12 +85,8 @@ func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL(mysqltx.CheckGua
 // CheckTx leaves the check to inTransaction where the server supports that. Other
 // servers are probed.
 func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
-	if d.hasInTransaction.Load() == nil {
-		_, err := tx.ExecContext(ctx, "DO @@in_transaction")
-		if number, _, _ := dberror.MySQL(err); err != nil && number != mysqlUnknownVariable {
-			return err
-		}
-		d.hasInTransaction.Store(new(err == nil))
+	if err := d.LearnServer(ctx, tx); err != nil {
+		return err
 	}
 	if *d.hasInTransaction.Load() {
 		return d.checkWithoutAutocommit(ctx, tx)

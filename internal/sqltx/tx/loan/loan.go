@@ -1,0 +1,67 @@
+// Package loan begins gorm's transactions on a connection that the caller has taken from the pool, and which returns
+// there only when the caller says so. The session can therefore differ from the pool's others during the transaction.
+package loan
+
+import (
+	"context"
+	"database/sql"
+
+	"gorm.io/gorm"
+)
+
+// A Loan is a connection that a transaction has to itself.
+type Loan struct {
+	Conn *sql.Conn
+	// GiveBack takes false unless the transaction has ended without an error.
+	GiveBack func(sound bool)
+}
+
+// PlainPool returns the pool of db, or nil if a wrapper begins its transactions. A wrapper must see each
+// transaction and chooses its connection, so it allows no loan.
+func PlainPool(db *gorm.DB) *sql.DB {
+	pool := db.Statement.ConnPool
+	if cache, ok := pool.(*gorm.PreparedStmtDB); ok {
+		pool = cache.ConnPool
+	}
+	plain, _ := pool.(*sql.DB)
+	return plain
+}
+
+// Borrow takes a connection from the pool.
+func Borrow(ctx context.Context, pool *sql.DB) (*Loan, error) {
+	conn, err := pool.Conn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &Loan{conn, func(bool) { _ = conn.Close() }}, nil // it fails only if the connection is closed already
+}
+
+// Begin begins a transaction in the session db, which it changes. The caller passes the result of its end to ended.
+// A nil Loan begins it on the pool. After an error, the connection has been given back.
+func (l *Loan) Begin(ctx context.Context, db *gorm.DB, options ...*sql.TxOptions) (_ *gorm.DB, ended func(error), err error) {
+	if l == nil {
+		db = db.Begin(options...)
+		return db, func(error) {}, db.Error
+	}
+	cache, cached := db.Statement.ConnPool.(*gorm.PreparedStmtDB)
+	db.Statement.ConnPool = l.Conn
+	if db = db.Begin(options...); db.Error != nil {
+		l.GiveBack(false)
+		return nil, nil, db.Error
+	}
+	if cached {
+		db.Statement.ConnPool = &gorm.PreparedStmtTX{PreparedStmtDB: cache, Tx: db.Statement.ConnPool.(gorm.Tx)}
+	}
+	return db, ReturnOnce(ctx, l.GiveBack), nil
+}
+
+// ReturnOnce returns the function that gives a connection back when its transaction has ended with a result. The end of
+// ctx does that too, because database/sql then rolls back.
+func ReturnOnce(ctx context.Context, giveBack func(sound bool)) func(error) {
+	stop := context.AfterFunc(ctx, func() { giveBack(false) })
+	return func(err error) {
+		if stop() {
+			giveBack(err == nil)
+		}
+	}
+}
