@@ -79,3 +79,22 @@ func TestForwardingIsNotTheResultOfAJob(t *testing.T) {
 		s.wantDeliveries(id, "test in b", "test in home")
 	})
 }
+
+func TestForwardingIsNotARunOfASchedule(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
+		s.cfg.Options.Schedules = []cap.Schedule{{Name: "billing", Every: time.Hour, Topic: "order", Payload: "1", Headers: map[string]string{"tenant": "b"}}}
+		s.start(subscribe.To("order", func(context.Context, string) error { return subscribe.Reject(errors.New("declined")) }))
+		pass(time.Hour + time.Minute)
+		all := s.operators()
+		home := all[:1]
+		for want, inView := range map[operator.RunOutcome]operator.Services{"failed": all, operator.RunNotInView: home} {
+			histories, unavailable, err := all[0].ScheduleHistories(t.Context(), "billing", inView)
+			must(t, err)
+			if len(unavailable) > 0 || len(histories) != 1 || len(histories[0].Runs) != 1 || histories[0].Runs[0].Outcome != want {
+				t.Errorf("with %d databases in view, got %+v and %v, want one run that is %q", len(inView), histories, unavailable, want)
+			}
+		}
+	})
+}
