@@ -20,6 +20,7 @@ import (
 	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/loan"
 )
 
 // Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.
@@ -57,10 +58,7 @@ func (t *Tracker) usePool() (err error) {
 	if database := gormdsn.Database(t.db.Dialector); database != "" && t.cfg.Schema == "" {
 		t.d = inDatabase(database, t.cfg)
 	}
-	t.pool = t.db.Statement.ConnPool
-	if p, ok := t.pool.(*gorm.PreparedStmtDB); ok {
-		t.pool = p.ConnPool // no place for fixed texts that gorm would not find again
-	}
+	t.pool = loan.BelowStatementCaches(t.db.Statement.ConnPool) // no place for fixed texts that gorm would not find again
 	if _, ok := t.pool.(gorm.TxCommitter); ok {
 		return errors.New("gormtracker: the *gorm.DB is in a transaction; give New one that is not, and the transaction to In")
 	}

@@ -50,6 +50,9 @@ func (t *Tracker) migrate(ctx context.Context) error {
 		return err
 	}
 	t.found.verified.Store(new(time.Now()))
+	if _, err := t.inspectServer(ctx); err != nil { // a call in the caller's transaction cannot use the pool for that
+		return err
+	}
 	_, err = t.pool.ExecContext(ctx, d.check) // the catalog also lists tables that this user cannot read
 	return err
 }

@@ -133,6 +133,9 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 	if err != nil {
 		return err
 	}
+	if err := t.checkCallersTx(ctx, tx, c); err != nil {
+		return fmt.Errorf("gormtracker: once: %w", err)
+	}
 	scope := handlercall.From(ctx)
 	call, done := beginCall(ctx, c, tableKey{t.d.take, string(hash)}), false
 	if call.duplicate { // whether it has to run depends on the result of the earlier message

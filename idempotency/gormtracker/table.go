@@ -28,7 +28,7 @@ type foundTable struct {
 	verified  atomic.Pointer[time.Time] // nil without Migrate
 	differs   atomic.Bool               // from what Migrate has verified
 
-	missesRollbacks atomic.Pointer[bool] // nil until the server has been asked
+	server atomic.Pointer[server] // nil until it has been inspected
 }
 
 // table returns the statements to run on c. They name the schema, so that a search_path or

@@ -95,10 +95,20 @@ func TestFirstTransactionOfAStoreNoticesAHiddenDeadlock(t *testing.T) {
 func TestTransactionBegunOnContextDBContinuesAfterDDL(t *testing.T) {
 	t.Parallel()
 	eachHidingSite(t, func(s *site) {
-		harness.Must(s.T, s.gorm.Transaction(func(tx *gorm.DB) error {
-			on := tx.Statement.ConnPool
-			return errors.Join(insert(s.Context(), on, 1), tx.Exec("CREATE TABLE further (n int)").Error, insert(s.Context(), on, 3))
-		}))
-		s.expect("the migration", "", 1, 3)
+		for ddl, fails := range map[string]bool{"CREATE TABLE further (n int)": false, "ALTER TABLE items ADD COLUMN n int": true} {
+			harness.Must(s.T, s.gorm.Transaction(func(tx *gorm.DB) error {
+				on := tx.Statement.ConnPool
+				harness.Must(s.T, insert(s.Context(), on, 1))
+				if err := tx.Exec(ddl).Error; (err != nil) != fails {
+					s.Errorf("%s: %v", ddl, err)
+				}
+				harness.Must(s.T, insert(s.Context(), on, 3))
+				if n := harness.Int(s.T, tx, "SELECT ROW_COUNT()"); n != 1 {
+					s.Errorf("%s: ROW_COUNT() is %d, want 1", ddl, n)
+				}
+				return nil
+			}))
+			s.expect(ddl, "", 1, 3)
+		}
 	})
 }

@@ -119,12 +119,16 @@ func (s *Store) txError(err error) error {
 			"call Migrate or Start before publishing, and use a transaction of the storage's database (%w)", ErrSchema, err)
 	}
 	if errors.Is(err, driver.ErrBadConn) {
-		return fmt.Errorf("%w; the connection is lost, or rows of a query in this transaction are still open: close them first", err)
+		return explainBadConn(err)
 	}
 	if errors.Is(err, storage.ErrTxDone) || !dialect.IsTxDone(err) && !s.d.IsTxEnded(err) {
 		return err
 	}
 	return fmt.Errorf("%w (%w)", storage.ErrTxDone, err)
+}
+
+func explainBadConn(err error) error {
+	return fmt.Errorf("%w; the connection is lost, or rows of a query in this transaction are still open: close them first", err)
 }
 
 // checkDistinct refuses a call that has the same id twice.

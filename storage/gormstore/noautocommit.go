@@ -2,7 +2,9 @@ package gormstore
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/internal/sqltx/tx/loan"
 	"github.com/capbus/gocap/storage"
@@ -51,6 +53,9 @@ func (t *inboxTx) recordWithNewGuard(ctx context.Context, m storage.Member, outc
 		return err
 	}
 	_, err := t.s.d.BeginGuard().Affected(ctx, t.tx)
-	t.guardChecked = err != nil // MariaDB refuses a savepoint in a transaction that has used an Aria table
+	if err != nil && !mysqltx.RefusesSavepoints(err) {
+		return fmt.Errorf("%w: %w", errGuard, err)
+	}
+	t.guardChecked = err != nil
 	return t.s.settleAfterGuard(ctx, t.tx, m, outcomes)
 }

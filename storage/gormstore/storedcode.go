@@ -65,8 +65,13 @@ func (s *Store) auditStoredCodeAgain() {
 
 const behindWrapper = "behind a plugin or wrapper that replaces gorm's pool"
 
-// checkBeginIsProtected refuses a transaction for the application's statements behind a wrapper.
+// checkBeginIsProtected refuses a transaction for the application's statements behind a wrapper, and any on an unknown server.
 func (s *Store) checkBeginIsProtected(ctx context.Context) error {
+	if d, ok := s.d.(dialect.TxProber); ok { // the inspection may have failed
+		if err := d.LearnServer(ctx, s.pool); err != nil {
+			return err
+		}
+	}
 	code := s.refusedCode()
 	if code == "" || s.hasPlainPool() || commitguard.IsOnlyForMessages(ctx) {
 		return nil

@@ -19,16 +19,19 @@ type Loan struct {
 // PlainPool returns the pool of db, or nil if a wrapper begins its transactions. A wrapper must see each
 // transaction and chooses its connection, so it allows no loan.
 func PlainPool(db *gorm.DB) *sql.DB {
-	pool := db.Statement.ConnPool
-	if cache, ok := pool.(*gorm.PreparedStmtDB); ok {
-		pool = cache.ConnPool
-	}
-	plain, _ := pool.(*sql.DB)
+	plain, _ := BelowStatementCaches(db.Statement.ConnPool).(*sql.DB)
 	return plain
 }
 
-// Borrow takes a connection from the pool.
-func Borrow(ctx context.Context, pool *sql.DB) (*Loan, error) {
+// BelowStatementCaches returns the pool without gorm's caches of prepared statements. A session can add a second one.
+func BelowStatementCaches(pool gorm.ConnPool) gorm.ConnPool {
+	if cache, ok := pool.(*gorm.PreparedStmtDB); ok {
+		return BelowStatementCaches(cache.ConnPool)
+	}
+	return pool
+}
+
+func borrow(ctx context.Context, pool *sql.DB) (*Loan, error) {
 	conn, err := pool.Conn(ctx)
 	if err != nil {
 		return nil, err
