@@ -115,7 +115,7 @@ func TestConflictAtTheGuardIsAConflictOfInTx(t *testing.T) {
 	t.Parallel()
 	s, connector := newInterceptedSite(t)
 	err := s.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
-		cap.AfterCommit(ctx, func(context.Context) { t.Error("the hook has run") })
+		harness.Must(t, cap.AfterCommit(ctx, func(context.Context) { t.Error("the hook has run") }))
 		connector.next("RELEASE SAVEPOINT", abortAsGalera)
 		return insert(ctx, poolOf(tx), 1)
 	})
