@@ -1,17 +1,15 @@
 package interopjson
 
 import (
-	stdjson "encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-	jsonv1 "github.com/go-json-experiment/json/v1"
 
 	"github.com/capbus/gocap/internal/message/jsonbody"
 )
@@ -54,7 +52,7 @@ func (c Codec) decodeValue(dec *jsontext.Decoder, p any) error {
 	case isSpan && strings.Contains(text, ":"):
 		*span, err = parseTimeSpan(text)
 	case isAny:
-		*untyped = stdjson.Number(text)
+		*untyped = jsonv1.Number(text)
 	case !parseNumber(text, p):
 		err = expectedError(jsonbody.Expected(reflect.TypeOf(p)))
 	}
@@ -63,15 +61,15 @@ func (c Codec) decodeValue(dec *jsontext.Decoder, p any) error {
 
 // parseNumber also accepts 12.0 for an integer, which is how a decimal or double is written.
 func parseNumber(text string, p any) bool {
-	if stdjson.Unmarshal([]byte(text), p) == nil {
+	if jsonv1.Unmarshal([]byte(text), p) == nil {
 		return text != "null"
 	}
 	whole, fraction, _ := strings.Cut(text, ".")
-	return strings.Trim(fraction, "0") == "" && whole != "null" && stdjson.Unmarshal([]byte(whole), p) == nil
+	return strings.Trim(fraction, "0") == "" && whole != "null" && jsonv1.Unmarshal([]byte(whole), p) == nil
 }
 
 func isNumber(v reflect.Value) bool {
-	return v.Type() == reflect.TypeFor[stdjson.Number]() || (v.CanInt() || v.CanUint() || v.CanFloat()) && !jsonbody.DecodesItself(v.Type())
+	return v.Type() == reflect.TypeFor[jsonv1.Number]() || (v.CanInt() || v.CanUint() || v.CanFloat()) && !jsonbody.DecodesItself(v.Type())
 }
 
 // expectedError describes the form that a value should have had.

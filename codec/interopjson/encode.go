@@ -2,7 +2,9 @@ package interopjson
 
 import (
 	"bytes"
-	stdjson "encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -11,10 +13,6 @@ import (
 	"strings"
 	"time"
 	"unicode"
-
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-	jsonv1 "github.com/go-json-experiment/json/v1"
 
 	"github.com/capbus/gocap/internal/diag/clip"
 	"github.com/capbus/gocap/internal/message/jsonbody"
@@ -26,15 +24,12 @@ func (c Codec) Encode(v any) ([]byte, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	if _, raw := v.(stdjson.RawMessage); raw || c.Names == Unchanged && !c.TimeSpans {
+	if _, raw := v.(jsonv1.RawMessage); raw || c.Names == Unchanged && !c.TimeSpans {
 		return transport.JSON.Encode(v)
 	}
 	// The library has no naming policy, so note where structs start and rename afterwards.
 	structs := map[int64]reflect.Type{}
 	body, err := json.Marshal(v, jsonv1.DefaultOptionsV1(), json.WithMarshalers(json.MarshalToFunc(func(enc *jsontext.Encoder, p any) error {
-		if n, ok := p.(*stdjson.Number); ok {
-			return json.MarshalEncode(enc, jsonv1.Number(*n))
-		}
 		if d, ok := p.(*time.Duration); ok && c.TimeSpans {
 			return enc.WriteToken(jsontext.String(formatTimeSpan(*d)))
 		}
