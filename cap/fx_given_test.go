@@ -89,8 +89,7 @@ func TestWhatIsMissingOrGivenTwiceIsNamed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			err := fx.New(append(c.opts, fx.NopLogger, fx.Provide(cap.Module), noHandlers())...).Err()
-			var field *cap.FieldError
-			if !errors.As(err, &field) {
+			if _, ok := errors.AsType[*cap.FieldError](err); !ok {
 				t.Fatalf("%v, want a *FieldError", err)
 			}
 			for _, text := range c.says {

@@ -221,8 +221,7 @@ func TestLimitsOfTheTransportAreCheckedBeforeSQL(t *testing.T) {
 func TestAnErrorOfTheCodecKeepsItsType(t *testing.T) {
 	t.Parallel()
 	err := testrig.New(t, cap.Options{}).Publish(t.Context(), cap.NoTx, "t", make(chan int))
-	var unsupported *json.UnsupportedTypeError
-	if !errors.As(err, &unsupported) {
+	if _, ok := errors.AsType[*json.UnsupportedTypeError](err); !ok {
 		t.Errorf("Publish: %v, want a *json.UnsupportedTypeError in it", err)
 	}
 }

@@ -208,7 +208,7 @@ func (d *Dashboard) showResult(r *request, result operator.Result) error {
 		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most"),
 			"box", r.Form.Get("box"), "group", r.Form.Get("group"), "subscriber", r.Form.Get("subscriber"), "via", r.via))
 	}
-	return render(d, r, "change", changePage{AuditEntry: operator.AuditEntry{
+	return render(d, r, "change", changePage{
 		Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,
-	}})
+	})
 }

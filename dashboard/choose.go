@@ -15,7 +15,7 @@ func (d *Dashboard) chooseService(ctx context.Context, r *request) error {
 		op, _ := s.scanner(ctx, r)
 		census, _ := d.census(ctx, r, s)
 		stats, err := op.WithCensus(census).Stats(ctx)
-		choice := serviceChoice{Name: s.Name, summary: summary{Total: stats.Outbox}}
+		choice := serviceChoice{Name: s.Name, Total: stats.Outbox}
 		for _, g := range stats.Groups {
 			choice.add(summary{Total: g.Backlog})
 		}

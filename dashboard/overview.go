@@ -119,7 +119,7 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	if limited && r.service == nil { // the services share the limit
 		op = op.WithStatsLimit(max(operator.MostCounted/len(r.services), minCounted))
 	}
-	p := &serviceOverview{Name: s.Name, summary: summary{Unchecked: s.Bus == nil}}
+	p := &serviceOverview{Name: s.Name, Unchecked: s.Bus == nil}
 	var historyErr error
 	var reading sync.WaitGroup
 	reading.Go(func() { p.history, historyErr = op.History(ctx) })

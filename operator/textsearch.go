@@ -84,7 +84,7 @@ func parseCursors(text string) (cursors, error) {
 	c := cursors{}
 	for service, scans := range values {
 		c[service] = map[string]int64{}
-		for _, scan := range strings.Fields(scans[0]) {
+		for scan := range strings.FieldsSeq(scans[0]) {
 			name, number, _ := strings.Cut(scan, "-")
 			c[service][name], _ = strconv.ParseInt(number, 10, 64)
 			if c[service][name] < 1 {

@@ -66,7 +66,7 @@ func (d *driver[D]) poll(ctx context.Context, replies extension.Subscription, wa
 			}
 		}
 		warn(saga.ID, d.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
-			return d.change(ctx, tx, reply{Info: Info{ID: saga.ID, Run: saga.Run}}, func(t *transition[D]) bool {
+			return d.change(ctx, tx, reply{ID: saga.ID, Run: saga.Run}, func(t *transition[D]) bool {
 				t.expire(expired)
 				return true
 			})
@@ -84,7 +84,7 @@ func (d *driver[D]) poll(ctx context.Context, replies extension.Subscription, wa
 
 func (d *driver[D]) eachDue(ctx context.Context, f func(*sagastate.Saga)) error {
 	for _, identity := range d.served {
-		q := storage.SagaQuery{SagaKey: storage.SagaKey{Name: d.def.Name}, Definition: identity, DueBy: time.Now(), Limit: pollBatch}
+		q := storage.SagaQuery{Name: d.def.Name, Definition: identity, DueBy: time.Now(), Limit: pollBatch}
 		for {
 			bounded, cancel := context.WithTimeout(ctx, storageTimeout)
 			due, err := d.store.List(bounded, q)

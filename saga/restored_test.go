@@ -21,7 +21,7 @@ func (w *world) startWithBackup() *memstore.Store {
 	w.Helper()
 	w.returns("do-a", time.Second, nil)
 	w.start("1")
-	rows, err := w.states.Sagas(w.Context(), storage.SagaQuery{SagaKey: storage.SagaKey{Name: w.def.Name, ID: "1"}, Limit: 1})
+	rows, err := w.states.Sagas(w.Context(), storage.SagaQuery{Name: w.def.Name, ID: "1", Limit: 1})
 	w.must(err)
 	var state sagastate.Saga
 	w.must(json.Unmarshal(rows[0], &state))

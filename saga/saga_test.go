@@ -242,7 +242,7 @@ func TestEverySagaEndsAllDoneOrAllUndone(t *testing.T) {
 	def := definition{Name: "order", Steps: []step{undoable("a"), undoable("b"), undoable("c"), final("d")}}
 	def.Steps[2].WithPrevious = true
 	inWorld(t, def, func(w *world) {
-		for _, topic := range strings.Fields("do-a do-b do-c do-d undo-a undo-b undo-c") {
+		for topic := range strings.FieldsSeq("do-a do-b do-c do-d undo-a undo-b undo-c") {
 			w.on(topic, func(ctx context.Context) error {
 				message, _ := cap.InfoFromContext(ctx)
 				command, _ := saga.InfoFromContext(ctx)

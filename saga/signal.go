@@ -44,7 +44,7 @@ func (d Definition[D]) signal(ctx context.Context, bus *cap.Bus, tx cap.Tx, id, 
 	if err != nil {
 		return err
 	}
-	signal := reply{Info: Info{Saga: d.Name, ID: id, Step: step, Op: opSignal}, Result: encoded}
+	signal := reply{Saga: d.Name, ID: id, Step: step, Op: opSignal, Result: encoded}
 	return bus.Publish(envelope.RequireIf(ctx, d.encrypted(bus)), tx, d.replyTopic(), signal, cap.WithCodec(transport.JSON))
 }
 

@@ -16,7 +16,7 @@ import (
 
 func startOnRabbit(t *testing.T, rabbit *harness.Rabbit, subs ...subscribe.Subscription) service {
 	t.Helper()
-	s := service{shell: shell{t: t, dsn: harness.SQLitePath(t)}}
+	s := service{t: t, dsn: harness.SQLitePath(t)}
 	s.store = harness.OpenSQLite(t, s.dsn)
 	s.bus = harness.StartBus(t, s.store, nil, rabbit.Options, harness.WithSubscriptions(subs...))
 	s.waitFor("instances", "pid")

@@ -16,7 +16,7 @@ const manyFailures = `INSERT INTO cap_received (id, version, name, group_name, s
 
 func shellWithManyFailures(t *testing.T) shell {
 	t.Helper()
-	s := service{shell: shell{t: t, dsn: harness.NewDSN(t, "postgres")}}
+	s := service{t: t, dsn: harness.NewDSN(t, "postgres")}
 	s.store = harness.OpenAnyStore(t, "postgres", s.dsn, 4)
 	s.run(0, "migrate up")
 	harness.Must(t, s.sql().WithContext(t.Context()).Exec(manyFailures).Error)

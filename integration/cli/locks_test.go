@@ -38,7 +38,7 @@ type accounts struct {
 
 func newAccounts(t *testing.T, kind string) accounts {
 	t.Helper()
-	a := accounts{shell: shell{t: t}, kind: kind}
+	a := accounts{t: t, kind: kind}
 	switch kind {
 	case "pgbouncer":
 		testenv.Full(t)
@@ -206,7 +206,7 @@ func TestDoctorSaysThatItCannotSeeLocks(t *testing.T) {
 		address, err := url.Parse(a.dsn)
 		harness.Must(t, err)
 		address.User = url.UserPassword(name, "pw")
-		user := accounts{shell: shell{t: t, dsn: address.String()}, kind: "postgres"}
+		user := accounts{t: t, dsn: address.String(), kind: "postgres"}
 		user.db = harness.OpenStore(t, "postgres", user.dsn, 2).DB()
 
 		foreign := a.lock(1)

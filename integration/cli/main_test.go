@@ -114,7 +114,7 @@ func newQueue() *memqueue.Queue { return memqueue.New(memqueue.Config{}) }
 func startService(t *testing.T, kind string, queue *memqueue.Queue, subs ...subscribe.Subscription) service {
 	t.Helper()
 	testenv.Slow(t)
-	s := service{shell: shell{t: t, dsn: harness.NewDSN(t, kind)}}
+	s := service{t: t, dsn: harness.NewDSN(t, kind)}
 	s.store = harness.OpenAnyStore(t, kind, s.dsn, 4)
 	s.bus = harness.StartBus(t, s.store, queue, harness.WithSubscriptions(subs...))
 	s.waitFor("instances", "pid")

@@ -75,7 +75,7 @@ func TestReconcile(t *testing.T) {
 func TestReconcileSkipsGroupsWithoutAnInbox(t *testing.T) {
 	t.Parallel()
 	var handled harness.Journal
-	s := service{shell: shell{t: t, dsn: harness.SQLitePath(t)}}
+	s := service{t: t, dsn: harness.SQLitePath(t)}
 	s.store = harness.OpenSQLite(t, s.dsn)
 	s.bus = harness.StartBus(t, s.store, nil, harness.NewRabbit(t).Options, func(o *cap.Options) { o.TopicNamePrefix = "eu" },
 		harness.WithSubscriptions(harness.Subscribe("order", handled.Handle),

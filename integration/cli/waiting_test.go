@@ -61,7 +61,7 @@ func checkReasons(t *testing.T, store storage.Storage, dsn string) {
 		return func(context.Context, string) error { return err }
 	}
 	closed := errors.New("the shop is closed")
-	s := stuckService{service: service{shell: shell{t: t, dsn: dsn}}}
+	s := stuckService{t: t, dsn: dsn}
 	s.bus = harness.StartBus(t, store, brokenTopic{newQueue()}, harness.WithSubscriptions(
 		harness.Subscribe("hang", func(context.Context, string) error {
 			<-hanging.Done()

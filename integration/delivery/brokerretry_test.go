@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -297,9 +298,7 @@ func requestAsCAP(t *testing.T, r *harness.Rabbit, topic string, headers amqp091
 			transport.HeaderID: "1234567890123456789", transport.HeaderTopic: topic, transport.HeaderType: "Object",
 			transport.HeaderCorrelationID: "1234567890123456789", transport.HeaderCorrelation: "0", transport.HeaderSentTime: "01/02/2026 03:04:05",
 		}
-		for key, value := range headers {
-			h[key] = value
-		}
+		maps.Copy(h, headers)
 		r.Put(t, ch, topic, amqp091.Publishing{Headers: h, Body: []byte(`{"ID":"7"}`)})
 		var got []amqp091.Delivery
 		testwait.Eventually(t, "the answer has come", func() bool {

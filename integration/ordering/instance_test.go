@@ -145,7 +145,7 @@ func publish(ctx context.Context, b books, bus *cap.Bus, batch []turn) error {
 // parse reads a line: a number, and key:n for each message.
 func parse(line string) (id string, batch []turn) {
 	id, rest, _ := strings.Cut(line, " ")
-	for _, word := range strings.Fields(rest) {
+	for word := range strings.FieldsSeq(rest) {
 		key, text, _ := strings.Cut(word, ":")
 		n, err := strconv.Atoi(text)
 		if err != nil {

@@ -51,7 +51,7 @@ func TestSagaBatchesInEveryQueryMode(t *testing.T) {
 		ids := []string{"a", `"{,\é`}
 		var records []storage.SagaRecord
 		for _, id := range ids {
-			r := storage.SagaRecord{SagaKey: storage.SagaKey{Name: "order", ID: id}, Run: id, Status: "running", Content: []byte("old")}
+			r := storage.SagaRecord{Name: "order", ID: id, Run: id, Status: "running", Content: []byte("old")}
 			_, err := s.store.InsertSaga(ctx, tx.Value(), r)
 			harness.Must(t, err)
 			r.Status, r.Content = "completed", []byte(id)

@@ -12,8 +12,8 @@ func TestHeldAndParkedMessagesAreReported(t *testing.T) {
 	t.Parallel()
 	one := operator.Amount{Count: 1}
 	stats := operator.Stats{Groups: []operator.GroupStats{
-		{Name: "ledger", Backlog: operator.Backlog{Failed: one, Held: one}},
-		{Name: "mail", Backlog: operator.Backlog{Failed: operator.Amount{Count: 24}}, Parked: 24, BrokerBacklog: new(7)},
+		{Name: "ledger", Failed: one, Held: one},
+		{Name: "mail", Failed: operator.Amount{Count: 24}, Parked: 24, BrokerBacklog: new(7)},
 	}}
 	got, _ := statsTable([]serviceStats{{Stats: stats}})
 	if text := fmt.Sprintf("%q %q %q", got[0][8:], got[2][8:], got[3][8:]); text != `["HELD KEYS" "PARKED" "IN BROKER"] ["1" "" ""] ["" "24" "7"]` {

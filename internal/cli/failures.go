@@ -30,7 +30,7 @@ func (a *app) failuresCommand() *cobra.Command {
 			Parked   []parkedCount           `json:"parked,omitempty"`
 			Retrying operator.Amount         `json:"retrying,omitzero"`
 			Failed   []operator.ServiceError `json:"failed,omitempty"`
-		}{Failures: operator.Failures{Groups: []*operator.FailureGroup{}}, Failed: s.failed}
+		}{Groups: []*operator.FailureGroup{}, Failed: s.failed}
 		for _, part := range parts {
 			all.Add(part.Failures)
 			all.Parked = append(all.Parked, part.parked...)

@@ -240,7 +240,7 @@ func (s *Store) MigrateDown(ctx context.Context, number int) error {
 
 // run runs the statements of a text one by one: not every driver takes several.
 func run(ctx context.Context, db dialect.Conn, text string) error {
-	for _, q := range strings.Split(text, ";\n") {
+	for q := range strings.SplitSeq(text, ";\n") {
 		if strings.TrimSpace(q) == "" {
 			continue
 		}

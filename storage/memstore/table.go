@@ -2,6 +2,7 @@ package memstore
 
 import (
 	"bytes"
+	"maps"
 	"math"
 	"time"
 
@@ -60,12 +61,10 @@ func newTable(inbox bool) *table {
 func (t *table) newRow(rec *storage.Record, now time.Duration) *row {
 	t.seq++
 	return &row{
-		Record: storage.Record{
-			ID: rec.ID, Version: rec.Version, Topic: rec.Topic, Owner: rec.Owner,
-			Headers: bytes.Clone(rec.Headers), Body: bytes.Clone(rec.Body),
-			Group: rec.Group, Subscriber: rec.Subscriber, MessageID: rec.MessageID,
-			Key: rec.Key, Tenant: rec.Tenant,
-		},
+		ID: rec.ID, Version: rec.Version, Topic: rec.Topic, Owner: rec.Owner,
+		Headers: bytes.Clone(rec.Headers), Body: bytes.Clone(rec.Body),
+		Group: rec.Group, Subscriber: rec.Subscriber, MessageID: rec.MessageID,
+		Key: rec.Key, Tenant: rec.Tenant,
 		seq: t.seq, added: now, updated: now, open: true, due: now,
 	}
 }
@@ -185,9 +184,7 @@ func (t *table) shrink() {
 
 func rebuilt[K comparable](m map[K]*row) map[K]*row {
 	c := make(map[K]*row, len(m))
-	for k, v := range m {
-		c[k] = v
-	}
+	maps.Copy(c, m)
 	return c
 }
 

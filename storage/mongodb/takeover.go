@@ -184,7 +184,7 @@ func (m *member) candidates(ctx context.Context, q storage.Query, orphans []*mes
 	bySeq := make(map[int64]*message, len(docs))
 	found := takeover.WithinLimits(mapped(append(docs, keyed...), func(d *message) takeover.Candidate {
 		bySeq[seqOf(d.Seq)] = d
-		return takeover.Candidate{QueueOwner: takeover.QueueOwner{Lane: laneOf(d, q)}, Seq: seqOf(d.Seq), Due: d.dueAt().Time().UnixMicro(), Bytes: int64(d.Size)}
+		return takeover.Candidate{Lane: laneOf(d, q), Seq: seqOf(d.Seq), Due: d.dueAt().Time().UnixMicro(), Bytes: int64(d.Size)}
 	}), q)
 	return found, mapped(found, func(c takeover.Candidate) *message { return bySeq[c.Seq] }), err
 }

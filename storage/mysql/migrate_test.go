@@ -3,6 +3,7 @@ package mysql_test
 import (
 	"database/sql"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,8 +46,8 @@ func TestInterruptedDownMigrationIsRepeated(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	list := sqltest.Steps(t, s)
-	for i := len(list) - 1; i >= 0; i-- {
-		first, _, _ := strings.Cut(list[i].Down, ";\n")
+	for i, l := range slices.Backward(list) {
+		first, _, _ := strings.Cut(l.Down, ";\n")
 		must(t, s.DB().Exec(first).Error)
 		must(t, s.MigrateDown(t.Context(), i))
 	}

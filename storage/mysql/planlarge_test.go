@@ -156,7 +156,7 @@ func callsOnOtherTables(t *testing.T, s *gormstore.Store) map[string]func() erro
 		q.Limit = 5
 		return func() error { return errorOf(s.Sagas(ctx, q)) }
 	}
-	saga := storage.SagaRecord{SagaKey: storage.SagaKey{Name: "order", ID: "7"}, Status: "done", Content: []byte("{}")}
+	saga := storage.SagaRecord{Name: "order", ID: "7", Status: "done", Content: []byte("{}")}
 	return map[string]func() error{
 		"a saga":            sagas(storage.SagaQuery{SagaKey: saga.SagaKey}),
 		"sagas by status":   sagas(storage.SagaQuery{Status: "done"}),

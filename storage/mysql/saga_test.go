@@ -29,7 +29,7 @@ func storeSagas(t *testing.T, s *gormstore.Store, ids ...string) (completed []st
 	must(t, s.MigrateSagas(t.Context()))
 	tx := beginTx(t, s)
 	for _, id := range ids {
-		r := storage.SagaRecord{SagaKey: storage.SagaKey{Name: "order", ID: id}, Run: id, Status: "running", Content: []byte(id)}
+		r := storage.SagaRecord{Name: "order", ID: id, Run: id, Status: "running", Content: []byte(id)}
 		_, err := s.InsertSaga(t.Context(), tx.Value(), r)
 		must(t, err)
 		r.Status = "completed"

@@ -76,7 +76,7 @@ func (d *driver) Bind(value any) (nativetx.Conn, bool, error) {
 // bindInTurn is pgxtx.Bind, which looks at a connection that repositories may be using.
 func bindInTurn(value any) (e storage.Execer, ok bool, err error) {
 	ctx := context.Background() //nolint:forbidigo // Bind has no context
-	err = txsession.Scope{Tx: txsession.Tx{Key: value}}.Exclusive(ctx, func(*txsession.Session) (err error) {
+	err = txsession.Scope{Key: value}.Exclusive(ctx, func(*txsession.Session) (err error) {
 		e, ok, err = pgxtx.Bind(value)
 		return err
 	})

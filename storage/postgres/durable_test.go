@@ -44,7 +44,7 @@ func TestWritesMakeOnlyTheirTransactionSynchronous(t *testing.T) {
 			},
 			"a timer": func(ctx context.Context, tx *gorm.DB) error { return s.LockTimer(ctx, tx, "reminder") },
 			"a saga": func(ctx context.Context, tx *gorm.DB) error {
-				_, err := s.InsertSaga(ctx, tx, storage.SagaRecord{SagaKey: storage.SagaKey{Name: "n", ID: "1"}, Content: []byte("{}")})
+				_, err := s.InsertSaga(ctx, tx, storage.SagaRecord{Name: "n", ID: "1", Content: []byte("{}")})
 				return err
 			},
 		} {

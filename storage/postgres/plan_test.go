@@ -127,7 +127,7 @@ func TestCachedPlansUseTheIndexOfATinyTable(t *testing.T) {
 		sqltest.Publish(t, s, sqltest.Outgoing(0))
 	}
 
-	row, saga := sqltest.Incoming("m"), storage.SagaRecord{SagaKey: storage.SagaKey{Name: "n", ID: "1"}, Content: []byte("{}")}
+	row, saga := sqltest.Incoming("m"), storage.SagaRecord{Name: "n", ID: "1", Content: []byte("{}")}
 	_, err = in.Accept(t.Context(), row)
 	must(t, err)
 	tx, err := s.Begin(t.Context())

@@ -29,7 +29,7 @@ func sagaCases() []testCase {
 }
 
 func (e *env) saga(id string) storage.SagaRecord {
-	return storage.SagaRecord{SagaKey: storage.SagaKey{Name: e.version, ID: id}, Run: id, Definition: "v1", Status: "running", Content: []byte(id)}
+	return storage.SagaRecord{Name: e.version, ID: id, Run: id, Definition: "v1", Status: "running", Content: []byte(id)}
 }
 
 func (e *env) insertSaga(s storage.SagaStore, tx storage.Tx, r storage.SagaRecord, want bool) {

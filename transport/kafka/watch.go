@@ -159,18 +159,18 @@ func (w *groupWatch) compare(ctx context.Context, topics []topicInfo, s survey) 
 		case topic.unreadable:
 			excluded.add("group "+w.group+" skips what its wildcard matches without the Read permission", topic.name)
 		case topic.err != nil:
-			if named && w.lasts(s, symptom{kind: "unusable", partition: partition{topic: topic.name}}) {
+			if named && w.lasts(s, symptom{kind: "unusable", topic: topic.name}) {
 				stalled.add(fmt.Sprintf("group %s cannot read: %v", w.group, topic.err), topic.name)
 			}
 		default:
-			if leaderless && w.lasts(s, symptom{kind: "leaderless", partition: partition{topic: topic.name}}) {
+			if leaderless && w.lasts(s, symptom{kind: "leaderless", topic: topic.name}) {
 				stalled.add("group "+w.group+" waits for a partition that has no leader", topic.name)
 			}
 			losses = append(losses, w.compareTopic(topic, s)...)
 		}
 	}
 	for name, state := range w.topics {
-		if present[name] || w.namesLocked(name) || !w.lasts(s, symptom{kind: "missing", partition: partition{topic: name}}) {
+		if present[name] || w.namesLocked(name) || !w.lasts(s, symptom{kind: "missing", topic: name}) {
 			continue
 		}
 		if state.unread { // otherwise it was retired, which is routine
@@ -226,7 +226,7 @@ func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 		}
 		state.bounds[p.index] = bounds{start, b.commit}
 	}
-	state.unread = behind && w.lasts(s, symptom{kind: "unread", partition: partition{topic: topic.name}})
+	state.unread = behind && w.lasts(s, symptom{kind: "unread", topic: topic.name})
 	return losses
 }
 

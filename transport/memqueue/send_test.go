@@ -95,7 +95,7 @@ func TestRequeuedMessageKeepsItsPosition(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		first := receive(t, q, "a", "t")
 		var msgs []*transport.Message
-		for _, id := range strings.Split("abcdefghijklmno", "") { // more than the window
+		for id := range strings.SplitSeq("abcdefghijklmno", "") { // more than the window
 			msgs = append(msgs, message("t", id))
 		}
 		res := send(t.Context(), q, msgs...)

@@ -4,7 +4,7 @@ import "testing"
 
 func TestGroupStateIncludesOnlyWhatItRecords(t *testing.T) {
 	t.Parallel()
-	wanted := groupState{Patterns: []string{"a"}, streamIdentity: streamIdentity{StreamID: "s"}, Acked: 5, Checked: 5, Handover: &handover{}}
+	wanted := groupState{Patterns: []string{"a"}, StreamID: "s", Acked: 5, Checked: 5, Handover: &handover{}}
 	for name, c := range map[string]struct {
 		change func(*groupState)
 		want   bool

@@ -128,7 +128,7 @@ func parseEntries(stream string, entries []any) (records []record, size int) {
 			values[name] = fields[j+1]
 			size += len(name) + len(item[string](fields, j+1))
 		}
-		records[i] = record{XMessage: goredis.XMessage{ID: item[string](entry, 0), Values: values}, stream: stream}
+		records[i] = record{ID: item[string](entry, 0), Values: values, stream: stream}
 	}
 	return records, size
 }

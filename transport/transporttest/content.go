@@ -2,6 +2,7 @@ package transporttest
 
 import (
 	"bytes"
+	"maps"
 	"strings"
 
 	"github.com/capbus/gocap/transport"
@@ -71,7 +72,7 @@ func (e *env) roundTrip(r *receiver, m *transport.Message) {
 func checkHeaders(e *env) {
 	r := e.receive("g", 10, "content.a")
 	m := e.message("content.a", "0")
-	for k, v := range map[string]string{
+	maps.Copy(m.Headers, map[string]string{
 		transport.HeaderCorrelationID: m.ID,
 		transport.HeaderCorrelation:   "0",
 		transport.HeaderReplyTo:       "",
@@ -87,9 +88,7 @@ func checkHeaders(e *env) {
 		"quotes":                      `"'\{}`,
 		"number":                      "007",
 		"long":                        strings.Repeat("x", 4000),
-	} {
-		m.Headers[k] = v
-	}
+	})
 	e.roundTrip(r, m)
 	e.roundTrip(r, e.message("content.a", "few headers after many"))
 }

@@ -44,7 +44,7 @@ func TestOneTopicEncryptsAWholeSaga(t *testing.T) {
 			pass(time.Second)
 			stored, err := s.operator.Saga(s.Context(), "pay", id)
 			s.must(err)
-			marker, err := s.store.Sagas(s.Context(), storage.SagaQuery{SagaKey: storage.SagaKey{Name: "#marker", ID: stored.Run + "/charge"}, Limit: 1})
+			marker, err := s.store.Sagas(s.Context(), storage.SagaQuery{Name: "#marker", ID: stored.Run + "/charge", Limit: 1})
 			if text := fmt.Sprintf("%s %s %s", stored.Data, stored.Results, marker); err != nil || len(marker) != 1 || strings.Contains(text, secret) {
 				s.Errorf("stored: %s, %v", text, err)
 			}

@@ -85,7 +85,7 @@ type importer struct {
 
 // Run imports. It can be repeated.
 func Run(ctx context.Context, cfg Config) (Result, error) {
-	im := &importer{Config: cfg, Result: Result{Counts: map[Queue]Count{}}, notes: metadata.Open[string](cfg.To, noteKind), noted: map[string]bool{}}
+	im := &importer{Config: cfg, Counts: map[Queue]Count{}, notes: metadata.Open[string](cfg.To, noteKind), noted: map[string]bool{}}
 	if err := im.readNotes(ctx); err != nil {
 		return im.Result, fmt.Errorf("read the list of imported messages: %w", err)
 	}

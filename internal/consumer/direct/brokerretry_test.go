@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/metadata"
@@ -289,7 +288,7 @@ func TestOverlappingTopicsAreFound(t *testing.T) {
 			want = want || transport.Match(p, topic) && transport.Match(q, topic)
 		}
 		_, err := testrig.Build(testrig.Config{
-			Config:        consumer.Config{Transport: newRetryBroker(), Renewer: renewer, Codec: transport.JSON, Version: "v1", DefaultGroup: "g"},
+			Transport: newRetryBroker(), Renewer: renewer, Codec: transport.JSON, Version: "v1", DefaultGroup: "g",
 			Subscriptions: []subscribe.Subscription{subscribe.To(p, h, quick()), subscribe.To(q, h, quick(), subscribe.Name("other"))},
 		})
 		if got := err != nil && strings.Contains(err.Error(), "overlap"); got != want {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -229,7 +228,7 @@ func refused(t *testing.T, tr transport.Transport, subs ...subscribe.Subscriptio
 		tr = memqueue.New(memqueue.Config{})
 	}
 	_, err := testrig.Build(testrig.Config{
-		Config:        consumer.Config{Transport: tr, Codec: transport.JSON, Version: "v1", DefaultGroup: "test"},
+		Transport: tr, Codec: transport.JSON, Version: "v1", DefaultGroup: "test",
 		Subscriptions: subs,
 	})
 	if err == nil {

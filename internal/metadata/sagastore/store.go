@@ -44,7 +44,7 @@ func (s Store) Get(ctx context.Context, name, id string) (*sagastate.Saga, error
 	if name == "" || id == "" {
 		return nil, sagastate.ErrNotFound
 	}
-	found, err := s.List(ctx, storage.SagaQuery{SagaKey: storage.SagaKey{Name: name, ID: id}, Limit: 1})
+	found, err := s.List(ctx, storage.SagaQuery{Name: name, ID: id, Limit: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func ActiveStatus(s *sagastate.Saga) sagastate.Status {
 func Record(s *sagastate.Saga) (storage.SagaRecord, error) {
 	content, err := json.Marshal(s)
 	return storage.SagaRecord{
-		SagaKey: storage.SagaKey{Name: s.Name, ID: s.ID}, Run: s.Run, Definition: s.Definition, Status: string(s.Status), Content: content, Due: s.Due,
+		Name: s.Name, ID: s.ID, Run: s.Run, Definition: s.Definition, Status: string(s.Status), Content: content, Due: s.Due,
 	}, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
+	"slices"
 	"strings"
 )
 
@@ -197,10 +198,8 @@ func (f *flow) dirty(e ast.Expr) bool {
 		return f.dirtyCall(e)
 	case *ast.CompositeLit:
 		if _, isList := e.Type.(*ast.ArrayType); isList {
-			for _, el := range e.Elts {
-				if f.dirty(el) {
-					return true
-				}
+			if slices.ContainsFunc(e.Elts, f.dirty) {
+				return true
 			}
 		}
 	}
@@ -224,10 +223,5 @@ func (f *flow) dirtyCall(call *ast.CallExpr) bool {
 			return true
 		}
 	}
-	for _, arg := range call.Args {
-		if f.dirty(arg) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(call.Args, f.dirty)
 }

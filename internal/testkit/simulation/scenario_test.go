@@ -126,24 +126,22 @@ func (s *subscription) inSaga() bool {
 func drawScenario(seed uint64) *scenario {
 	d := newDice(seed)
 	sc := &scenario{
-		seed:     seed,
-		lease:    oneOf(d, 6*time.Second, 6*time.Second, 15*time.Second),
-		latency:  oneOf(d, 0, 0, 200*time.Microsecond),
-		sendTime: oneOf(d, 0, time.Millisecond, 20*time.Millisecond),
-		tenants:  oneOf(d, []string{""}, []string{"acme", "zeta"}, []string{"acme", "zeta", ""}),
-		settings: settings{
-			instances:        d.between(2, 3),
-			durableBroker:    d.percent(70),
-			optionalResults:  d.percent(30),
-			tenantHeader:     d.percent(40),
-			storageLock:      d.percent(8),
-			workers:          oneOf(d, 1, 2, 4, 16),
-			consumerCount:    oneOf(d, 0, 0, 2),
-			immediateRetries: oneOf(d, 0, -1),
-			keyRun:           oneOf(d, 0, 0, 8),
-			maxInFlightBytes: oneOf(d, 0, 0, 64<<10),
-			maxInboxBacklog:  oneOf(d, 0, 0, 0, 20),
-		},
+		seed:             seed,
+		lease:            oneOf(d, 6*time.Second, 6*time.Second, 15*time.Second),
+		latency:          oneOf(d, 0, 0, 200*time.Microsecond),
+		sendTime:         oneOf(d, 0, time.Millisecond, 20*time.Millisecond),
+		tenants:          oneOf(d, []string{""}, []string{"acme", "zeta"}, []string{"acme", "zeta", ""}),
+		instances:        d.between(2, 3),
+		durableBroker:    d.percent(70),
+		optionalResults:  d.percent(30),
+		tenantHeader:     d.percent(40),
+		storageLock:      d.percent(8),
+		workers:          oneOf(d, 1, 2, 4, 16),
+		consumerCount:    oneOf(d, 0, 0, 2),
+		immediateRetries: oneOf(d, 0, -1),
+		keyRun:           oneOf(d, 0, 0, 8),
+		maxInFlightBytes: oneOf(d, 0, 0, 64<<10),
+		maxInboxBacklog:  oneOf(d, 0, 0, 0, 20),
 	}
 	if d.percent(30) {
 		sc.middleware = sc.drawMiddleware(d, nil)

@@ -58,7 +58,7 @@ func TestLeaseExpiresByEitherClock(t *testing.T) {
 
 // row is a candidate of 10 bytes that belongs to owner 5.
 func row(queue int, due, seq int64) Candidate {
-	return Candidate{QueueOwner: QueueOwner{Lane: queue, Owner: 5}, Due: due, Seq: seq, Bytes: 10}
+	return Candidate{Lane: queue, Owner: 5, Due: due, Seq: seq, Bytes: 10}
 }
 
 func queues(limits ...int) []storage.Lane {

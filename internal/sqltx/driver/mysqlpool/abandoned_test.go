@@ -50,7 +50,7 @@ func TestASessionIsKilledOnlyOnceItShowsTheAbandonedStatement(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			server := &processList{statements: c.statements}
-			err := kill(t.Context(), server, abandoned{session: session{id: 7, peers: "app", statement: "UPDATE stock"}})
+			err := kill(t.Context(), server, abandoned{id: 7, peers: "app", statement: "UPDATE stock"})
 			if err != nil || !slices.Equal(server.executed, c.want) {
 				t.Errorf("%s: got %q and the error %v, want %q", name, server.executed, err, c.want)
 			}

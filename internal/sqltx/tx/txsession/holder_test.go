@@ -25,7 +25,7 @@ func inSharedTx(t *testing.T, test func(s shared)) {
 		ctx, end := context.WithCancel(t.Context())
 		defer end()
 		db := &database{t: t}
-		test(shared{t, Own(ctx, db, sql.LevelDefault), Scope{Tx: Tx{Key: db, Conn: db, Rules: Postgres{}}}, end})
+		test(shared{t, Own(ctx, db, sql.LevelDefault), Scope{Key: db, Conn: db, Rules: Postgres{}}, end})
 	})
 }
 

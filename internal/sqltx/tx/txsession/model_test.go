@@ -139,7 +139,7 @@ func TestStatementInACalloutFailsInsteadOfHanging(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := &database{t: t}
-		scope := Scope{Tx: Tx{Key: db, Conn: db, Rules: Postgres{}}}
+		scope := Scope{Key: db, Conn: db, Rules: Postgres{}}
 		err := scope.Run(t.Context(), func(ctx context.Context, s *Session) (err error) {
 			s.Callout(func() { err = scope.Run(ctx, func(context.Context, *Session) error { return nil }, "SELECT 1") })
 			return err

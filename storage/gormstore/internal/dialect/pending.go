@@ -59,7 +59,7 @@ func front[T any](list *[]T, n int) []T {
 
 // Pending runs a pending-work query.
 func (q Query) Pending(ctx context.Context, db Querier) (Pending, error) {
-	s := Pending{Glance: storage.Glance{Next: -1}}
+	s := Pending{Next: -1}
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
 		var kind int
 		var a, b, c, d int64
