@@ -10,7 +10,7 @@ import (
 
 	"github.com/kelseyhightower/envconfig"
 	"github.com/spf13/viper"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/capbus/gocap"
 )
