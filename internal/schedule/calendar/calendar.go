@@ -52,7 +52,7 @@ func parseCron(expression string) (*cron.SpecSchedule, error) {
 	}
 	// DowOrDom is the rule of crontab: if both day fields are restricted, either may match.
 	parser := cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended | cron.DowOrDom)
-	parsed, err := parser.Parse(withoutLongSteps(expression))
+	parsed, err := parser.Parse(spellOut(expression))
 	if err != nil {
 		return nil, err
 	}
