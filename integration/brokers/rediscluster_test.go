@@ -105,7 +105,7 @@ func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
 func TestRedisPublisherWithLeastPrivilegesFollowsMigration(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +info +eval +cluster|slots +command +asking"
+	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +info +eval +cluster|shards +cluster|slots +asking"
 	nodes := redisCluster(t, 2)
 	for _, node := range nodes {
 		harness.Must(t, node.client.ACLSetUser(t.Context(), "app", strings.Fields("on >"+secret+" "+rules)...).Err())
@@ -142,4 +142,24 @@ func TestRedisClusterFailover(t *testing.T) {
 	plain.Exactly(t, want)
 	wantInOrder(t, &ordered, want)
 	wantHealthy(t, publisher, consumer)
+}
+
+// A master has no slots if it has just joined, or if it is down and its replica has taken over.
+func TestRedisShardedIgnoresAMasterWithoutSlots(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	nodes := redisCluster(t, 2)
+	owner, spare := nodes[0], nodes[1]
+	o := &goredis.UniversalOptions{Addrs: []string{owner.Addr}, IsClusterMode: true}
+	cfg := redis.Config{DotNetCAP: true, Sharded: true, RefreshInterval: refresh, Options: o}
+
+	harness.Must(t, spare.client.ConfigSet(t.Context(), "appendonly", "no").Err())
+	if err := closing(t, redis.New(cfg)).Verify(t.Context()); err != nil {
+		t.Errorf("the settings of a node without streams are refused: %v", err)
+	}
+
+	harness.Must(t, spare.Kill())
+	capOnRedis{t, owner.client}.publish("order.placed", "found")
+	_, seen := listen(t, closing(t, redis.New(cfg)), "order.*")
+	seen.WaitFor(t, []string{"found"})
 }
