@@ -81,6 +81,9 @@ func TestKafkaContinuesAfterTruncation(t *testing.T) {
 			harness.Must(t, admin.CommitAllOffsets(t.Context(), cfg.Prefix+"g.v1", kafkaOffset(cfg.Prefix+"order.placed", 8, epoch)))
 			bus, seen := listen(t, tr, "order.placed")
 			wantReason(t, bus, "truncated partition 0 of topic "+cfg.Prefix+"order.placed")
+			if epoch < 0 { // any record could have been written after the truncation
+				seen.WaitFor(t, []string{"0", "1", "2", "3", "4"})
+			}
 			send(t, tr, "order.placed", "5")
 			seen.WaitFor(t, []string{"5"})
 			waitKafkaCommit(t, admin, cfg.Prefix, 6)
