@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/msgtype"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -192,19 +193,8 @@ func checkHeader(key, value string) error {
 
 // typeName is the name of the value's type without its package.
 func typeName(v any) string {
-	if v == nil {
-		return ""
-	}
 	if raw, ok := v.(wire.Raw); ok {
 		return raw.Type
 	}
-	t := reflect.TypeOf(v)
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	name := t.Name()
-	if i := strings.IndexByte(name, '['); i > 0 {
-		name = name[:i] // type arguments carry package paths
-	}
-	return name
+	return msgtype.Name(reflect.TypeOf(v))
 }

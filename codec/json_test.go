@@ -58,6 +58,8 @@ func TestDecodingErrorsNameFieldAndForm(t *testing.T) {
 			`{"Lines":[{},{"At":"secret"}]}`: {"field Lines.1.At", "2006-01-02T15:04:05Z"},
 			`{"At":"2026-03-04T10:20:30"}`:   {"field At", "with a zone"},
 			`{"Due":{"secret":true}}`:        {"field Due.*", "a time"},
+			`{"Due":{"a.secret":[]}}`:        {"field Due.*", "a time"},
+			`{"Lines":[{"id":"secret"}]}`:    {"field Lines.0.ID", "whole number"},
 			`{"Count":"1","IP":"secret"}`:    {"field IP", "netip.Addr"},
 			`{"Count":"secret"}`:             {"field Count", "whole number"},
 			`{"ID":1.5}`:                     {"field ID", "whole number"},

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -45,16 +46,10 @@ func formatBody(b []byte) body {
 func isControl(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
 
 func shallow(b []byte) bool {
-	dec := json.NewDecoder(bytes.NewReader(b))
-	dec.UseNumber()
-	for depth := 0; depth <= maxIndentDepth; {
-		switch token, err := dec.Token(); {
-		case err != nil:
+	dec := jsontext.NewDecoder(bytes.NewReader(b), json.DefaultOptionsV1())
+	for dec.StackDepth() <= maxIndentDepth {
+		if _, err := dec.ReadToken(); err != nil {
 			return true
-		case token == json.Delim('{'), token == json.Delim('['):
-			depth++
-		case token == json.Delim('}'), token == json.Delim(']'):
-			depth--
 		}
 	}
 	return false

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/capbus/gocap/internal/message/jsonbody"
 	"github.com/capbus/gocap/internal/metadata/sagastore"
 )
 
@@ -50,9 +51,24 @@ type shaper struct{ paths []string }
 func (s *shaper) shapeOf(t reflect.Type, path string, parents []reflect.Type) (string, error) {
 	p := reflect.PointerTo(t)
 	if slices.Contains(parents, t) || p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
-		s.paths = append(s.paths, path+":opaque")
-		return "opaque", nil
+		return s.opaque(path), nil
 	}
+	collected := len(s.paths)
+	shape, err := s.shapeByKind(t, path, parents)
+	// Stored checksums describe a type that has only UnmarshalJSONFrom by its kind, where that is possible.
+	if err != nil && jsonbody.DecodesItself(t) {
+		s.paths = s.paths[:collected]
+		return s.opaque(path), nil
+	}
+	return shape, err
+}
+
+func (s *shaper) opaque(path string) string {
+	s.paths = append(s.paths, path+":opaque")
+	return "opaque"
+}
+
+func (s *shaper) shapeByKind(t reflect.Type, path string, parents []reflect.Type) (string, error) {
 	path += ":" + t.Kind().String()
 	s.paths = append(s.paths, path)
 	parents = append(parents, t)

@@ -53,8 +53,8 @@ func (c fieldChecker) checkMembers(outer, t reflect.Type, names map[member]bool,
 			m.depth = len(parents)
 		}
 		switch {
-		case isSkipped(f), parents[inner] && f.Anonymous && tag == "":
-		case f.Anonymous && tag == "" && inner.Kind() == reflect.Struct:
+		case isSkipped(f), parents[inner] && jsonbody.PromotesFields(f):
+		case jsonbody.PromotesFields(f):
 			errs = append(errs, c.checkMembers(outer, inner, names, parents))
 		case !f.IsExported() && f.Anonymous && inner.Kind() != reflect.Struct:
 			errs = append(errs, fmt.Errorf("the embedded %s of %s would be lost; give it an exported name", f.Type, outer))

@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"math/big"
 	"strings"
@@ -29,7 +30,21 @@ type (
 		time.Time
 		Cents int
 	}
+	// sealed has only the methods of encoding/json/v2.
+	sealed struct{ text string }
 )
+
+func (s sealed) MarshalJSONTo(enc *jsontext.Encoder) error {
+	return enc.WriteToken(jsontext.String(s.text))
+}
+
+func (s *sealed) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	token, err := dec.ReadToken()
+	if err == nil {
+		s.text = token.String()
+	}
+	return err
+}
 
 func (secret) MarshalJSON() ([]byte, error)    { return []byte(`"***"`), nil }
 func (s stamped) MarshalJSON() ([]byte, error) { return json.Marshal(fmt.Sprint(s.Cents)) }
@@ -49,6 +64,10 @@ func TestValidateRefusesFieldsThatJSONDrops(t *testing.T) {
 			time.Time
 			Cents int
 		}
+		promoted struct {
+			Invoice Invoice `json:",embed"`
+			Voucher Voucher `json:",embed"`
+		}
 		named struct {
 			Invoice `json:"invoice"`
 			Voucher
@@ -64,6 +83,8 @@ func TestValidateRefusesFieldsThatJSONDrops(t *testing.T) {
 		want string
 	}{
 		"two embedded structs":   {oneStep[amounts]().Validate(), "JSON name Cents"},
+		"the option embed":       {oneStep[promoted]().Validate(), "JSON name Cents"},
+		"the methods of v2":      {oneStep[struct{ Token sealed }]().Validate(), ""},
 		"nested":                 {oneStep[map[string][]*amounts]().Validate(), "JSON name Cents"},
 		"shadowed":               {oneStep[shadowed]().Validate(), "JSON name Cents"},
 		"an inherited encoder":   {oneStep[inherited]().Validate(), "field Cents would be lost"},
@@ -92,6 +113,7 @@ func TestStartRefusesValuesThatChangeInStorage(t *testing.T) {
 		Empty   []int `json:",omitempty"`
 		Raw     json.RawMessage
 		Bytes   []byte
+		Token   sealed
 		Ignored int `json:"-"`
 	}
 	synctest.Test(t, func(t *testing.T) {
@@ -102,7 +124,7 @@ func TestStartRefusesValuesThatChangeInStorage(t *testing.T) {
 			"data.Card would change": {Card: []secret{"4111"}},
 			"": {
 				Extra: map[string]any{"cents": 5, "invoice": Invoice{7}, "none": nil}, At: time.Now(), Big: big.NewInt(1 << 62),
-				Empty: []int{}, Raw: json.RawMessage(`{ "a": 1 }`), Bytes: []byte{0, 255}, Ignored: 1,
+				Empty: []int{}, Raw: json.RawMessage(`{ "a": 1 }`), Bytes: []byte{0, 255}, Token: sealed{"t"}, Ignored: 1,
 			},
 		} {
 			if _, err := def.Start(t.Context(), bus, cap.NoTx, "1"+want, v); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 	"time"
 
@@ -82,36 +81,12 @@ func explain(err error, target reflect.Type) error {
 	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		return fmt.Errorf("json: the body is invalid or nested too deeply (byte %d)", syntax.ByteOffset)
 	}
-	semantic, ok := errors.AsType[*json.SemanticError](err)
-	if !ok || semantic.GoType == nil {
+	mismatch, ok := jsonbody.MismatchOf(err, target)
+	if !ok {
 		return fmt.Errorf("json: cannot decode into %v", target)
 	}
-	expected := expectedError(jsonbody.Expected(semantic.GoType))
-	errors.As(err, &expected)
-	return errors.New(jsonbody.Problem(fieldPath(semantic.JSONPointer, target), string(expected)))
-}
-
-// fieldPath returns the steps of a pointer, without map keys, which are data.
-func fieldPath(pointer jsontext.Pointer, t reflect.Type) (path []string) {
-	plain := strings.NewReplacer("_", "", "-", "").Replace
-	for step := range pointer.Tokens() {
-		switch t = jsonbody.Indirect(t); t.Kind() {
-		case reflect.Slice, reflect.Array:
-			t = t.Elem()
-		case reflect.Map:
-			t = t.Elem()
-			step = "*"
-		case reflect.Struct:
-			fields := jsonbody.Fields(t)
-			i := slices.IndexFunc(fields, func(f jsonbody.Field) bool { return strings.EqualFold(plain(f.Name), plain(step)) })
-			if i < 0 {
-				return path
-			}
-			t = fields[i].Type
-		default:
-			return path
-		}
-		path = append(path, step)
+	if expected, ok := errors.AsType[expectedError](err); ok {
+		mismatch.Expected = string(expected)
 	}
-	return path
+	return errors.New(mismatch.String())
 }

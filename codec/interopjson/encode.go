@@ -83,7 +83,7 @@ func (n Naming) namesOf(t reflect.Type) map[string]string {
 	names := map[string]string{}
 	for _, f := range jsonbody.Fields(t) {
 		first := []rune(f.Name)[0]
-		if unicode.IsLetter(first) && (!f.Tagged || unicode.IsUpper(first) != (n == PascalCase)) {
+		if !f.Fallback && unicode.IsLetter(first) && (!f.Tagged || unicode.IsUpper(first) != (n == PascalCase)) {
 			names[f.Name] = n.convert(f.Name)
 		}
 	}

@@ -187,6 +187,25 @@ func TestNamesAreThoseThatTheCodecWrites(t *testing.T) {
 	}
 }
 
+func TestRawMessageKeepsItsName(t *testing.T) {
+	t.Parallel()
+	if text := encoded(t, use[json.RawMessage]()); !bytes.Contains(text, []byte(`"RawMessage"`)) {
+		t.Errorf("the file does not name the type:\n%s", text)
+	}
+}
+
+func TestTheOptionEmbedPromotesFields(t *testing.T) {
+	t.Parallel()
+	type promoting struct {
+		Inner  extended       `json:",embed"`
+		Others map[string]any `json:",embed"`
+	}
+	got := slices.Sorted(maps.Keys(schemaOf(use[promoting]()).Properties))
+	if !slices.Equal(got, []string{"Cents", "Tax"}) {
+		t.Errorf("the properties are %v", got)
+	}
+}
+
 func TestFileIgnoresOrderAndDuplicates(t *testing.T) {
 	t.Parallel()
 	if !bytes.Equal(encoded(t, use[tree](), use[snake]()), encoded(t, use[snake](), use[tree](), use[snake]())) {

@@ -68,12 +68,14 @@ type operation struct {
 	Channel map[string]string `json:"channel"`
 }
 
+// Title returns the name of the service.
+func (c *Contract) Title() string { return c.title }
+
 // New returns the contract of a service that uses these types.
 func New(title string, uses []msgtype.Use) *Contract {
 	c := &Contract{title: cmp.Or(title, "service")}
 	for _, use := range uses {
-		m := message{action: actionReceive, Topic: use.Topic, Naming: payload.NamingOf(use.Codec), Envelope: use.Envelope, Payload: schemaOf(use)}
-		m.Name, _, _ = strings.Cut(jsonbody.Indirect(use.Type).Name(), "[")
+		m := message{action: actionReceive, Name: msgtype.Name(use.Type), Topic: use.Topic, Naming: payload.NamingOf(use.Codec), Envelope: use.Envelope, Payload: schemaOf(use)}
 		if use.Sends {
 			m.action = actionSend
 		}

@@ -109,7 +109,7 @@ func (d *describer) describe(t reflect.Type) *schema {
 	case t == reflect.TypeFor[json.RawMessage]():
 		return &schema{Unchecked: "raw JSON"}
 	case d.use.Sends && jsonbody.EncodesItself(t), !d.use.Sends && jsonbody.DecodesItself(t):
-		return &schema{Unchecked: "the custom marshaler of " + t.String()}
+		return &schema{Unchecked: "the custom marshaler of " + msgtype.FullName(t)}
 	case slices.Contains(d.outer, t):
 		return &schema{Repeats: len(d.outer) - slices.Index(d.outer, t)}
 	}
@@ -141,13 +141,13 @@ func (d *describer) byKind(t reflect.Type) *schema {
 	case t.Kind() == reflect.Struct:
 		return d.object(t)
 	}
-	return &schema{Unchecked: "the type " + t.String()}
+	return &schema{Unchecked: "the type " + msgtype.FullName(t)}
 }
 
 func keysOf(t reflect.Type) string {
 	switch {
 	case jsonbody.EncodesItself(t), jsonbody.DecodesItself(t):
-		return t.String()
+		return msgtype.FullName(t)
 	case t.Kind() == reflect.String:
 		return ""
 	}
@@ -159,7 +159,7 @@ func (d *describer) object(t reflect.Type) *schema {
 	s.Properties = map[string]*schema{}
 	fields := jsonbody.Fields(t)
 	for i, f := range fields {
-		if hidden(fields, i) {
+		if f.Fallback || hidden(fields, i) {
 			continue
 		}
 		property := d.describe(f.Type)

@@ -3,7 +3,8 @@ package jsonbody
 import (
 	"cmp"
 	"encoding"
-	"encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/v2"
 	"reflect"
 	"slices"
 	"strings"
@@ -15,6 +16,8 @@ type Field struct {
 	Type   reflect.Type
 	Tagged bool // the name comes from a tag
 	Quoted bool // the tag has the option "string"
+	// Fallback is set for a map or raw JSON with the option "embed". It has the members without a field, and no name in a body.
+	Fallback bool
 
 	GoName  string
 	Index   []int // for reflect.Value.FieldByIndex
@@ -32,12 +35,13 @@ func Fields(t reflect.Type) (fields []Field) {
 			name, options, _ := strings.Cut(tag, ",")
 			inner := Indirect(f.Type)
 			index := slices.Concat(inherited[i].Index, f.Index)
-			embedded := f.Anonymous && inner.Kind() == reflect.Struct
+			isEmbeddedStruct := f.Anonymous && inner.Kind() == reflect.Struct
 			switch {
-			case tag == "-" || !f.IsExported() && !embedded:
-			case !embedded || name != "":
+			case tag == "-" || !f.IsExported() && !isEmbeddedStruct:
+			case !PromotesFields(f):
+				fallback := hasEmbedOption(f) && (inner.Kind() == reflect.Map || inner == reflect.TypeFor[jsonv1.RawMessage]())
 				fields = append(fields, Field{
-					Name: cmp.Or(name, f.Name), Type: f.Type, Tagged: name != "", Quoted: strings.Contains(options, "string"),
+					Name: cmp.Or(name, f.Name), Type: f.Type, Tagged: name != "", Quoted: strings.Contains(options, "string"), Fallback: fallback,
 					GoName: f.Name, Index: index, Depth: inherited[i].Depth, Omitted: inherited[i].Omitted || strings.Contains(options, "omit"),
 				})
 			case !slices.Contains(structs, inner):
@@ -49,6 +53,19 @@ func Fields(t reflect.Type) (fields []Field) {
 	return fields
 }
 
+// PromotesFields reports whether JSON treats the fields of f as those of the struct that has f.
+func PromotesFields(f reflect.StructField) bool {
+	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	isEmbedded := f.Anonymous && name == "" || f.IsExported() && hasEmbedOption(f)
+	return isEmbedded && Indirect(f.Type).Kind() == reflect.Struct
+}
+
+// hasEmbedOption reports whether a field has the option "embed" and no name, beside which JSON ignores that option.
+func hasEmbedOption(f reflect.StructField) bool {
+	name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+	return name == "" && slices.Contains(strings.Split(options, ","), "embed")
+}
+
 // Indirect removes pointers from a type, which may be nil.
 func Indirect(t reflect.Type) reflect.Type {
 	for t != nil && t.Kind() == reflect.Pointer {
@@ -57,16 +74,24 @@ func Indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// DecodesItself reports whether t has an UnmarshalJSON or UnmarshalText method.
+// DecodesItself reports whether JSON decodes t with a method of t. That does not include json.Number,
+// whose methods only implement the rules of encoding/json.
 func DecodesItself(t reflect.Type) bool {
-	return implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
+	p := reflect.PointerTo(t)
+	hasDecoder := implements[json.Unmarshaler](p) || implements[json.UnmarshalerFrom](p) || implements[encoding.TextUnmarshaler](p)
+	return hasDecoder && t != reflect.TypeFor[jsonv1.Number]()
 }
 
-// EncodesItself reports whether t has a MarshalJSON or MarshalText method.
+// EncodesItself is like DecodesItself, for encoding.
 func EncodesItself(t reflect.Type) bool {
-	return implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
+	return hasEncoder(reflect.PointerTo(t)) && t != reflect.TypeFor[jsonv1.Number]()
+}
+
+// hasEncoder ignores the methods that only a pointer to t has.
+func hasEncoder(t reflect.Type) bool {
+	return implements[json.Marshaler](t) || implements[json.MarshalerTo](t) || implements[encoding.TextMarshaler](t) || implements[encoding.TextAppender](t)
 }
 
 func implements[I any](t reflect.Type) bool {
-	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
+	return t.Implements(reflect.TypeFor[I]())
 }

@@ -28,7 +28,7 @@ func CheckInheritedEncoder(t reflect.Type) error {
 func splitFields(t reflect.Type) (embedded, others []reflect.StructField) {
 	for f := range t.Fields() {
 		promotesFields := f.Anonymous && Indirect(f.Type).Kind() == reflect.Struct && len(Fields(Indirect(f.Type))) > 0
-		if f.Anonymous && EncodesItself(Indirect(f.Type)) {
+		if f.Anonymous && hasEncoder(reflect.PointerTo(Indirect(f.Type))) { // also json.Number
 			embedded = append(embedded, f)
 		} else if (f.IsExported() || promotesFields) && f.Tag.Get("json") != "-" {
 			others = append(others, f)

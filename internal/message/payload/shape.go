@@ -62,7 +62,7 @@ func NamingOf(codec transport.Codec) Naming {
 	switch kind := jsonbody.Indirect(reflect.TypeOf(codec)); {
 	case kind == reflect.TypeOf(transport.JSON):
 		return JSONNaming
-	case kind != nil && kind.PkgPath() == "github.com/capbus/gocap/codec/interopjson": // importing it would link its library
+	case kind != nil && kind.PkgPath() == "github.com/capbus/gocap/codec/interopjson": // importing it would link it into every program
 		return InteropNaming
 	}
 	return UnknownNaming
