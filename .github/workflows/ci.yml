@@ -22,7 +22,7 @@ jobs:
         parts: [static, tests backends, corerace torture]
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=1g
     timeout-minutes: 45
     steps:
@@ -57,7 +57,7 @@ jobs:
           - full-current
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=1g
     timeout-minutes: 60 # 20 minutes of tests, and the installations and builds of a job without a cache
     steps:
@@ -90,7 +90,7 @@ jobs:
     needs: full
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
@@ -114,13 +114,13 @@ jobs:
       matrix:
         include:
           - { parts: static nocgo systems installs site, cache: static, save: false }
-          - { parts: oldest bench coverage, cache: tests backends, save: false }
+          - { parts: bench coverage, cache: tests backends, save: false }
           - { parts: race, cache: corerace torture, save: false }
           - { parts: seeds, cache: tests backends, save: false }
           - { parts: fuzz, cache: fuzz, save: true }
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=1g
     timeout-minutes: 90
     steps:
@@ -146,10 +146,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - { system: macos-latest, go: "1.26" }
-          - { system: windows-latest, go: "1.26" }
-          - { system: ubuntu-latest, go: "1.27" }
+        system: [macos-latest, windows-latest]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30
     steps:
@@ -158,7 +155,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27"
       - run: go test -short ./...
 
   # It runs once the repository's owner has turned it on; see "Releasing" in docs/internals/testing.md.

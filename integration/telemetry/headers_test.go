@@ -43,9 +43,6 @@ func TestDefaultHeadersEqualThoseOfTheW3CPropagators(t *testing.T) {
 	cases := []propagation.MapCarrier{{}, {"baggage": "tenant=acme"}}
 	for flags := range 4 {
 		traceparent := fmt.Sprintf("00-%s-00a1b2c3d4e5f607-%02x", traceID, flags)
-		if int(trace.SpanContextFromContext(w3c.Extract(t.Context(), propagation.MapCarrier{"traceparent": traceparent})).TraceFlags()) != flags {
-			continue // the oldest supported propagator drops the random flag before gocap sees it
-		}
 		cases = append(cases,
 			propagation.MapCarrier{"traceparent": traceparent},
 			propagation.MapCarrier{"traceparent": traceparent, "tracestate": "vendor=x"},

@@ -1,5 +1,3 @@
-//go:build !oldest
-
 package telemetry
 
 import (
@@ -13,7 +11,6 @@ import (
 	"github.com/capbus/gocap/cap"
 )
 
-// The oldest SDK has no exemplar filter, with which this test counts.
 func TestDurationsDoNotPileUpWhenCollectionsStop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -42,7 +42,7 @@ func TestLinkOnceReusesOnlyAnUnchangedBinary(t *testing.T) {
 		}
 		return info
 	}
-	write("go.mod", "module example.com/word\n\ngo 1.26\n")
+	write("go.mod", "module example.com/word\n\ngo 1.27\n")
 	write("word_test.go", "package word\nimport \"testing\"\nfunc TestWord(t *testing.T) { t.Log(word) }\n")
 	write("word.go", "package word\nvar word = \"first\"\n")
 	if linked, reused := run("first"), run("first"); !linked.ModTime().Equal(reused.ModTime()) {
