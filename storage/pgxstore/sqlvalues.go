@@ -2,15 +2,18 @@ package pgxstore
 
 import (
 	"context"
-	"database/sql"
+	"math"
 	"reflect"
+	"strconv"
 	"strings"
 	"time"
 
 	sqldriver "database/sql/driver"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/capbus/gocap/internal/sqltx/database/pgxtypes"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 )
 
@@ -29,12 +32,11 @@ func (c conn) ReadAll(ctx context.Context, query string, args []any) (set ctxpoo
 		return set, err
 	}
 	for _, field := range rows.fields {
-		column := sqlColumn{ColumnType: &sql.ColumnType{}, goType: sqlType(field.DataTypeOID)}
-		if t, ok := rows.types.TypeForOID(field.DataTypeOID); ok {
-			column.name = strings.ToUpper(t.Name)
-		}
 		set.Names = append(set.Names, field.Name)
-		set.Types = append(set.Types, column)
+		set.Types = append(set.Types, sqlColumn{field, rows.types})
+		set.Scanners = append(set.Scanners, func(value sqldriver.Value, dest any) error {
+			return pgxtypes.Scan(rows.types, field.DataTypeOID, value, dest)
+		})
 	}
 	for rows.Next() {
 		row := make([]sqldriver.Value, len(rows.fields))
@@ -56,6 +58,8 @@ func (r *bufferedRows) sqlValue(column int) (sqldriver.Value, error) {
 		return nil, nil
 	case oid == pgtype.JSONOID, oid == pgtype.JSONBOID, oid == pgtype.XMLOID:
 		return raw, nil
+	case oid == pgtype.OIDOID, oid == pgtype.XIDOID, oid == pgtype.CIDOID:
+		return strconv.ParseInt(string(raw), 10, 64)
 	case oid == pgtype.NumericOID, sqlType(oid).Kind() == reflect.String:
 		return string(raw), nil
 	default:
@@ -86,13 +90,59 @@ func sqlType(oid uint32) reflect.Type {
 	return reflect.TypeFor[string]()
 }
 
-// sqlColumn implements ctxpool.ColumnType. The embedded zero value reports the other properties as unknown.
+// sqlColumn implements ctxpool.ColumnType as pgx's driver for database/sql does, which exports no way to do that.
 type sqlColumn struct {
-	*sql.ColumnType
-
-	name   string
-	goType reflect.Type
+	field pgconn.FieldDescription
+	types *pgtype.Map
 }
 
-func (c sqlColumn) DatabaseTypeName() string { return c.name }
-func (c sqlColumn) ScanType() reflect.Type   { return c.goType }
+// A type modifier has the sizes with which a column was declared.
+const (
+	noModifier     = -1
+	modifierHeader = 4      // is added to the sizes of texts and numerics
+	lowHalf        = 0xffff // has the scale of a numeric or an interval
+	defaultScale   = 6      // of times and intervals
+)
+
+func (c sqlColumn) ScanType() reflect.Type      { return sqlType(c.field.DataTypeOID) }
+func (sqlColumn) Nullable() (nullable, ok bool) { return false, false }
+
+func (c sqlColumn) DatabaseTypeName() string {
+	if t, ok := c.types.TypeForOID(c.field.DataTypeOID); ok {
+		return strings.ToUpper(t.Name)
+	}
+	return strconv.FormatUint(uint64(c.field.DataTypeOID), 10)
+}
+
+func (c sqlColumn) Length() (int64, bool) {
+	length := int64(c.field.TypeModifier)
+	switch c.field.DataTypeOID {
+	case pgtype.VarcharOID, pgtype.BPCharOID:
+		length -= modifierHeader
+	case pgtype.VarbitOID, pgtype.TextOID, pgtype.ByteaOID:
+	default:
+		return 0, false
+	}
+	if c.field.TypeModifier == noModifier {
+		return math.MaxInt64, true
+	}
+	return length, true
+}
+
+func (c sqlColumn) DecimalSize() (precision, scale int64, ok bool) {
+	modifier := int64(c.field.TypeModifier)
+	switch c.field.DataTypeOID {
+	case pgtype.NumericOID:
+		if modifier == noModifier {
+			return 0, 0, false
+		}
+		modifier -= modifierHeader
+		return modifier >> 16, modifier & lowHalf, true
+	case pgtype.TimestampOID, pgtype.TimestamptzOID, pgtype.TimeOID, pgtype.TimetzOID, pgtype.IntervalOID:
+		if modifier&lowHalf == lowHalf {
+			return 0, defaultScale, true
+		}
+		return 0, modifier & lowHalf, true
+	}
+	return 0, 0, false
+}

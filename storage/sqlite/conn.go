@@ -239,7 +239,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 
 // driverRows is what database/sql finds in rows of the driver.
 type driverRows interface {
-	driver.Rows
+	driver.RowsColumnScanner
 	driver.RowsColumnTypeDatabaseTypeName
 	driver.RowsColumnTypeLength
 	driver.RowsColumnTypeNullable
@@ -255,8 +255,13 @@ type rows struct {
 }
 
 // Next implements driver.Rows.
-func (r *rows) Next(dest []driver.Value) error {
-	err := r.driverRows.Next(dest)
+func (r *rows) Next(dest []driver.Value) error { return r.stepped(r.driverRows.Next(dest)) }
+
+// NextRow implements driver.RowsColumnScanner. database/sql calls it instead of Next.
+func (r *rows) NextRow() error { return r.stepped(r.driverRows.NextRow()) }
+
+// stepped passes the failure of a step on to the connection, and returns err.
+func (r *rows) stepped(err error) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return r.c.failed(err)
 	}

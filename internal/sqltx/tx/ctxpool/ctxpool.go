@@ -46,6 +46,9 @@ type Backend struct {
 	Begin func(ctx context.Context, opts *sql.TxOptions) (Tx, error)
 	// Bind is that of txsession.FromContext.
 	Bind func(tx any) (txsession.Scope, error)
+	// Scanner returns how the real driver scans a column, for the buffered rows of a transaction from Bind. It
+	// returns nil if that driver has only the conversions of database/sql.
+	Scanner func(ctx context.Context, column ColumnType) (Scanner, error)
 	// MissesRollbacks, if set, reports whether a transaction that has just begun can end without an error.
 	MissesRollbacks func(ctx context.Context, tx Tx) (bool, error)
 	// Err, if set, is the result of every call.

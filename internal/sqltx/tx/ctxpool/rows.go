@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
@@ -30,7 +31,13 @@ type ResultSet struct {
 	Names []string
 	Types []ColumnType
 	Rows  [][]driver.Value
+
+	// Scanners has one for each column, or is nil. Backend.Scanner supplies those that are missing.
+	Scanners []Scanner
 }
+
+// Scanner stores a value of one column in a destination that only the real driver can fill, such as a slice.
+type Scanner = func(value driver.Value, dest any) error
 
 // Reader is a transaction that is not of database/sql, and converts its results itself.
 type Reader interface {
@@ -125,7 +132,9 @@ func (d describer) ColumnTypePrecisionScale(i int) (precision, scale int64, ok b
 type bufferedRows struct {
 	describer
 
-	sets []ResultSet // the current one and those after it
+	sets       []ResultSet // the current one and those after it
+	row        []driver.Value
+	newScanner func(column ColumnType) (Scanner, error) // see Backend.Scanner
 }
 
 func (r *bufferedRows) describe(column int) ColumnType { return r.sets[0].Types[column] }
@@ -134,13 +143,46 @@ func (r *bufferedRows) HasNextResultSet() bool         { return len(r.sets) > 1 
 func (*bufferedRows) Close() error                     { return nil }
 
 func (r *bufferedRows) Next(dest []driver.Value) error {
+	err := r.NextRow()
+	copy(dest, r.row)
+	return err
+}
+
+// NextRow implements driver.RowsColumnScanner.
+func (r *bufferedRows) NextRow() error {
 	set := &r.sets[0]
 	if len(set.Rows) == 0 {
 		return io.EOF
 	}
-	copy(dest, set.Rows[0])
+	r.row = set.Rows[0]
 	set.Rows = set.Rows[1:]
 	return nil
+}
+
+// ScanColumn implements driver.RowsColumnScanner.
+func (r *bufferedRows) ScanColumn(scanCtx driver.ScanContext, column int, dest any) error {
+	if needsDriver(dest) {
+		scan, err := r.scannerOf(column)
+		if err != nil {
+			return err
+		}
+		if scan != nil {
+			return scan(r.row[column], dest)
+		}
+	}
+	return sql.ConvertAssign(scanCtx, dest, r.row[column])
+}
+
+// scannerOf returns nil if the real driver has only the conversions of database/sql.
+func (r *bufferedRows) scannerOf(column int) (_ Scanner, err error) {
+	set := &r.sets[0]
+	if set.Scanners == nil {
+		set.Scanners = make([]Scanner, len(set.Names))
+	}
+	if set.Scanners[column] == nil {
+		set.Scanners[column], err = r.newScanner(set.Types[column])
+	}
+	return set.Scanners[column], err
 }
 
 func (r *bufferedRows) NextResultSet() error {
@@ -160,7 +202,8 @@ type streamedRows struct {
 	check    func(error) error // see transaction.watch
 	names    []string          // nil until they are asked for, which database/sql does before the first row
 	types    []ColumnType      // nil until they are asked for
-	advanced bool              // real is at the next result set already
+	row      []driver.Value
+	advanced bool // real is at the next result set already
 }
 
 func (r *streamedRows) describe(column int) ColumnType {
@@ -187,6 +230,25 @@ func (r *streamedRows) Close() error {
 }
 
 func (r *streamedRows) HasNextResultSet() bool { return r.advanced }
+
+// NextRow implements driver.RowsColumnScanner. It reads the whole row, because real cannot scan a single column.
+func (r *streamedRows) NextRow() error {
+	if columns := len(r.Columns()); len(r.row) != columns {
+		r.row = make([]driver.Value, columns)
+	}
+	return r.Next(r.row)
+}
+
+// ScanColumn implements driver.RowsColumnScanner.
+func (r *streamedRows) ScanColumn(scanCtx driver.ScanContext, column int, dest any) error {
+	if !needsDriver(dest) {
+		return sql.ConvertAssign(scanCtx, dest, r.row[column])
+	}
+	all := slices.Repeat([]any{skipped{}}, len(r.row))
+	all[column] = dest
+	err := r.real.Scan(all...)
+	return cmp.Or(errors.Unwrap(err), err) // the outer pool names the column again
+}
 
 func (r *streamedRows) Next(dest []driver.Value) error {
 	if r.advanced {

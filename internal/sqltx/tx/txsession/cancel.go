@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"time"
+	"uuid"
 
 	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 )
@@ -50,7 +51,8 @@ func (s *Session) detach(ctx context.Context) (_ context.Context, stop func()) {
 // areImmutable reports whether a driver may still read the arguments after their caller has returned.
 func areImmutable(args []any) bool {
 	for _, arg := range args {
-		if _, isTime := arg.(time.Time); isTime || arg == nil {
+		switch arg.(type) {
+		case nil, time.Time, uuid.UUID:
 			continue
 		}
 		value := reflect.ValueOf(arg)
