@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/gofiber/fiber/v2"
-	"github.com/gofiber/fiber/v2/middleware/adaptor"
+	"github.com/gofiber/fiber/v3"
+	"github.com/gofiber/fiber/v3/middleware/adaptor"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/caphealth"
@@ -20,12 +20,13 @@ func mount(router fiber.Router, bus *cap.Bus, board *dashboard.Dashboard) {
 	router.All("/dashboard/*", adapt(board))
 }
 
-// adapt gives h the UserContext. Fiber reuses the adaptor's own context for the next request, while a bulk
+// adapt gives h the context of c.Context(). Fiber reuses the adaptor's own context for the next request, while a bulk
 // change of the dashboard may still be running with it.
 func adapt(h http.Handler) fiber.Handler {
-	return func(c *fiber.Ctx) error {
+	return func(c fiber.Ctx) error {
+		ctx := c.Context()
 		return adaptor.HTTPHandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			h.ServeHTTP(w, r.WithContext(c.UserContext()))
+			h.ServeHTTP(w, r.WithContext(ctx))
 		})(c)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/gofiber/fiber/v2"
-	"gopkg.in/yaml.v3"
+	"github.com/gofiber/fiber/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
