@@ -39,9 +39,6 @@ const (
 	errorTypeKey      = attribute.Key("error.type")
 )
 
-// flagsRandom is trace.FlagsRandom, which the oldest supported OpenTelemetry lacks.
-const flagsRandom = trace.TraceFlags(0x02)
-
 // Attributes that the semantic conventions do not define.
 const (
 	attemptKey    = attribute.Key("gocap.attempt")

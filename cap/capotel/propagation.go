@@ -43,7 +43,7 @@ func (h *hooks) inject(ctx context.Context, span trace.SpanContext, m *transport
 // traceparent formats version 0 of the W3C header.
 func traceparent(span trace.SpanContext) string {
 	traceID, spanID := span.TraceID(), span.SpanID()
-	flags := span.TraceFlags() & (trace.FlagsSampled | flagsRandom)
+	flags := span.TraceFlags() & (trace.FlagsSampled | trace.FlagsRandom)
 	text := append(make([]byte, 0, traceparentLength), "00-"...)
 	text = append(hex.AppendEncode(text, traceID[:]), '-')
 	text = append(hex.AppendEncode(text, spanID[:]), '-')
