@@ -17,6 +17,12 @@ import (
 
 type money struct{ cents int }
 
+// opaqueMessage has the form that protoc-gen-go gives a message with the Opaque API.
+type opaqueMessage struct {
+	cents    int64     `protobuf:"varint,1,opt,name=cents"`
+	Presence [1]uint32 `json:"XXX_presence"`
+}
+
 // firstRefusal returns the error of New or else of Start.
 func firstRefusal(t *testing.T, opts cap.Options, subs ...subscribe.Subscription) error {
 	t.Helper()
@@ -92,6 +98,11 @@ func TestSubscriptionsThatWouldMisreadOrMisrouteMessagesAreRefused(t *testing.T)
 		{"60 * time.Second", subs{to(subscribe.FailedRetryInterval(60))}},
 		{"no exported field", subs{subscribe.To("order", testrig.Discard[*money])}},
 		{"", subs{subscribe.To("order", testrig.Discard[time.Time]), subscribe.To("tick", testrig.Discard[struct{}])}},
+		{"Opaque API", subs{subscribe.To("order", testrig.Discard[*opaqueMessage])}},
+		{"order.*", subs{subscribe.To("order*", testrig.Discard[int])}},
+		{"order.*", subs{subscribe.To("shop.*placed", testrig.Discard[int])}},
+		{"order.#", subs{subscribe.To("order.>", testrig.Discard[int])}},
+		{"", subs{subscribe.To("order.*", testrig.Discard[int]), subscribe.To("lang.c#", testrig.Discard[int])}},
 		{`subscribe.Name("order")`, subs{to(), to(mail)}},
 		{`subscribe.Name("order")`, subs{to(mail, subscribe.Group("shop")), to()}},
 		{"", subs{to(subscribe.Name("order")), to(mail)}},
@@ -116,6 +127,12 @@ func TestASubscriptionNeedsAGroup(t *testing.T) {
 func TestPublishRefusesWhatWouldBeLost(t *testing.T) {
 	t.Parallel()
 	type refund struct{ Amount money }
+	type order struct{ ID int }
+	type customer struct{ ID int }
+	type sale struct {
+		order
+		customer
+	}
 	type stamped struct {
 		time.Time
 
@@ -128,6 +145,8 @@ func TestPublishRefusesWhatWouldBeLost(t *testing.T) {
 	wantRefusal(t, publish(refund{Amount: money{cents: 500}}), "money has no exported field")
 	wantRefusal(t, publish(struct{ Zone *time.Location }{time.FixedZone("CET", 3600)}), "time.Location has no exported field")
 	wantRefusal(t, publish(stamped{Time: time.Unix(0, 0), Cents: 5}), "field Cents would be lost")
+	wantRefusal(t, publish(&opaqueMessage{cents: 500}), "codec/protobuf")
+	wantRefusal(t, publish(sale{order{ID: 1}, customer{ID: 2}}), "several fields named ID")
 	wantRefusal(t, publish(1, cap.WithLifetime(30)), "30 * time.Second")
 	if stored := r.Store.Records(storage.Outbox); len(stored) > 0 {
 		t.Errorf("%d refused messages were stored", len(stored))

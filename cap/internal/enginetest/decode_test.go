@@ -10,9 +10,11 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
+	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -90,7 +92,7 @@ func TestGzipIsExpandedForAHandlerThatCannotTakeIt(t *testing.T) {
 	checkDecoded[string](t, cap.Options{}, body, decoded{handled: body}, subscribe.Codec(transport.Bytes))
 }
 
-func TestBodyWithoutTheRequiredFieldsCannotBeDecoded(t *testing.T) {
+func TestBodyOfWhichNoFieldMatchesCannotBeDecoded(t *testing.T) {
 	t.Parallel()
 	var none cap.Options
 	type order struct {
@@ -104,18 +106,47 @@ func TestBodyWithoutTheRequiredFieldsCannotBeDecoded(t *testing.T) {
 	}
 	missing := decoded{failed: "pointers or give them omitempty"}
 	checkDecoded[testrig.Invoice](t, none, `{"total":5}`, missing)
-	checkDecoded[*testrig.Invoice](t, none, `{}`, missing)
-	checkDecoded[order](t, none, `{"total":5,"lines":["lamp"]}`, missing)
+	checkDecoded[*testrig.Invoice](t, none, `{"total":5}`, missing)
 	checkDecoded[testrig.Invoice](t, none, ``, decoded{failed: "take a pointer"})
 	checkDecoded[struct{ ID string }](t, none, `null`, decoded{failed: "omitempty"})
 	checkDecoded[struct{ ID string }](t, none, `{"total":5}`, decoded{handled: "{}", warned: "no field of a body matches"})
 
+	checkDecoded[testrig.Invoice](t, none, `{}`, decoded{handled: "{ 0}"}) // all of its values are omitted zeros
+	checkDecoded[order](t, none, `{"total":5,"lines":["lamp"]}`, decoded{handled: "[lamp]"})
+	checkDecoded[order](t, none, `{"total":5,"lines":null}`, decoded{handled: "[]"})
 	checkDecoded[testrig.Invoice](t, none, `{"AMOUNT":0}`, decoded{handled: "{ 0}"})
 	checkDecoded[order](t, none, `{"amount":0,"lines":["lamp"]}`, decoded{handled: "[lamp]"})
 	checkDecoded[*testrig.Invoice](t, none, ``, decoded{handled: "<nil>"})
 	checkDecoded[patch](t, none, `{}`, decoded{handled: "{<nil> 0}"})
 	checkDecoded[patch](t, none, `null`, decoded{handled: "{<nil> 0}"})
 	checkDecoded[struct{}](t, none, `{"total":5}`, decoded{handled: "{}"})
+}
+
+func TestScheduleWithoutAPayloadRunsAHandlerWithSettings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		opts := cap.Options{Schedules: []cap.Schedule{{Name: "sweep", Topic: "t", Every: time.Hour}}}
+		testrig.Running(t, opts, subscribe.To("t", func(ctx context.Context, settings struct{ Days, Limit int }) error {
+			return j.Handler(ctx, fmt.Sprint(settings))
+		}))
+		testrig.Elapse(time.Hour + time.Minute)
+		j.Is(t, "{0 0}")
+	})
+}
+
+func TestFieldWithOtherDelimitersCannotBeDecoded(t *testing.T) {
+	t.Parallel()
+	var none cap.Options
+	type payment struct{ ID, AmountCents int }
+	const body = `{"id":1,"amount_cents":5}`
+	misspelled := decoded{failed: `AmountCents empty; give that field the tag json:"amount_cents"`}
+	checkDecoded[payment](t, none, body, misspelled)
+	checkDecoded[struct{ AmountCents int }](t, none, body, misspelled)
+	checkDecoded[[]payment](t, none, "["+body+"]", misspelled)
+	checkDecoded[payment](t, none, `{"specversion":"1.0","id":"event","source":"/shop","type":"paid","data":`+body+`}`, misspelled)
+	checkDecoded[payment](t, none, `{"_id":2,"id":1}`, decoded{handled: "{1 0}"})
+	checkDecoded[payment](t, cap.Options{Codec: interopjson.Codec{}}, body, decoded{handled: "{1 5}"})
 }
 
 func TestValidateMessagesOnReceipt(t *testing.T) {

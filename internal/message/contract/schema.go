@@ -157,9 +157,8 @@ func keysOf(t reflect.Type) string {
 func (d *describer) object(t reflect.Type) *schema {
 	s := typed(typeObject, "")
 	s.Properties = map[string]*schema{}
-	fields := jsonbody.Fields(t)
-	for i, f := range fields {
-		if f.Fallback || hidden(fields, i) {
+	for _, f := range jsonbody.Fields(t) {
+		if f.Fallback || f.Shadowed || f.Clashes {
 			continue
 		}
 		property := d.describe(f.Type)
@@ -175,17 +174,6 @@ func (d *describer) object(t reflect.Type) *schema {
 	}
 	slices.Sort(s.Required)
 	return s
-}
-
-// hidden reports whether encoding/json drops a field because another one has its name.
-func hidden(fields []jsonbody.Field, i int) bool {
-	f := fields[i]
-	for j, other := range fields {
-		if j != i && other.Name == f.Name && (other.Depth < f.Depth || other.Depth == f.Depth && (other.Tagged || !f.Tagged)) {
-			return true
-		}
-	}
-	return false
 }
 
 // nameOf asks the codec, which may have a naming convention.

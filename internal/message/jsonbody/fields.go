@@ -23,6 +23,9 @@ type Field struct {
 	Index   []int // for reflect.Value.FieldByIndex
 	Depth   int   // the number of embedded structs around it
 	Omitted bool  // it may be left out, by omitempty, omitzero or a nil embedded pointer
+
+	Shadowed bool // JSON leaves it out, because another field with its name prevails
+	Clashes  bool // JSON leaves it out, together with its equals of that name
 }
 
 // Fields returns the fields of a struct and of those embedded in it, shallowest first.
@@ -30,6 +33,7 @@ func Fields(t reflect.Type) (fields []Field) {
 	structs := []reflect.Type{t}
 	inherited := []Field{{}} // by the fields of each of them
 	for i := 0; i < len(structs); i++ {
+		isRepeated := slices.Contains(structs[:i], structs[i]) // JSON then follows none of its embedded structs
 		for f := range structs[i].Fields() {
 			tag := f.Tag.Get("json")
 			name, options, _ := strings.Cut(tag, ",")
@@ -44,13 +48,32 @@ func Fields(t reflect.Type) (fields []Field) {
 					Name: cmp.Or(name, f.Name), Type: f.Type, Tagged: name != "", Quoted: strings.Contains(options, "string"), Fallback: fallback,
 					GoName: f.Name, Index: index, Depth: inherited[i].Depth, Omitted: inherited[i].Omitted || strings.Contains(options, "omit"),
 				})
-			case !slices.Contains(structs, inner):
+			case !isRepeated:
 				structs = append(structs, inner)
 				inherited = append(inherited, Field{Index: index, Depth: inherited[i].Depth + 1, Omitted: inherited[i].Omitted || inner != f.Type})
 			}
 		}
 	}
+	for i := range fields {
+		markRivals(fields, i)
+	}
 	return fields
+}
+
+// markRivals applies JSON's rule for fields with one name: the shallowest prevails, and then the tagged one.
+func markRivals(fields []Field, i int) {
+	f := &fields[i]
+	hasEqual := false
+	for j, other := range fields {
+		switch {
+		case j == i || other.Name != f.Name || other.Fallback != f.Fallback || other.Depth > f.Depth:
+		case other.Depth < f.Depth || other.Tagged && !f.Tagged:
+			f.Shadowed = true
+		case other.Tagged == f.Tagged:
+			hasEqual = true
+		}
+	}
+	f.Clashes = hasEqual && !f.Shadowed
 }
 
 // PromotesFields reports whether JSON treats the fields of f as those of the struct that has f.

@@ -83,11 +83,10 @@ func member(t reflect.Type, name string) (Field, bool) {
 
 // fieldNamed prefers the exact name, and then one in another case, to one with other delimiters.
 func fieldNamed(fields []Field, name string) (Field, bool) {
-	plain := strings.NewReplacer("_", "", "-", "").Replace
 	for _, matches := range []func(Field) bool{
 		func(f Field) bool { return f.Name == name },
 		func(f Field) bool { return strings.EqualFold(f.Name, name) },
-		func(f Field) bool { return strings.EqualFold(plain(f.Name), plain(name)) },
+		func(f Field) bool { return LooseName(f.Name) == LooseName(name) },
 	} {
 		if i := slices.IndexFunc(fields, matches); i >= 0 {
 			return fields[i], true

@@ -20,7 +20,6 @@ type shape struct {
 	fold   func(string) string // makes the names equal that the codec matches
 	// expected has the fields whose absence the handler cannot notice, by their folded names.
 	expected map[string]string
-	paths    [][]int // the indexes of the expected fields
 }
 
 // shapeOf returns nil if the type or the codec may decode in a way of its own.
@@ -38,7 +37,6 @@ func shapeOf(t reflect.Type, codec transport.Codec) *shape {
 		s.fields = append(s.fields, s.fold(f.Name))
 		if !f.Omitted && !slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface}, f.Type.Kind()) {
 			s.expected[s.fold(f.Name)] = f.Name
-			s.paths = append(s.paths, f.Index)
 		}
 	}
 	if len(s.fields) == 0 {
@@ -71,12 +69,10 @@ func NamingOf(codec transport.Codec) Naming {
 // Fold makes the names equal that the codec matches.
 func (n Naming) Fold(name string) string {
 	if n == InteropNaming {
-		name = withoutDelimiters.Replace(name)
+		return jsonbody.LooseName(name)
 	}
 	return strings.ToLower(name)
 }
-
-var withoutDelimiters = strings.NewReplacer("_", "", "-", "") //nolint:gochecknoglobals // a constant
 
 func (s *shape) has(names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(s.fields, s.fold(name)) })
@@ -96,23 +92,6 @@ func (s *shape) matches(object map[string]json.RawMessage) map[string]bool {
 func isNull(body []byte) bool {
 	body, _ = jsonbody.Prepare(body)
 	return string(bytes.TrimSpace(body)) == "null"
-}
-
-// hasExpectedValue reports whether an expected field of a struct is not zero.
-func (s *shape) hasExpectedValue(v reflect.Value) bool {
-	for v.Kind() == reflect.Pointer && !v.IsNil() {
-		v = v.Elem()
-	}
-	return v.Kind() != reflect.Struct || slices.ContainsFunc(s.paths, func(path []int) bool { return !v.FieldByIndex(path).IsZero() })
-}
-
-func (s *shape) missesExpected(body []byte) bool {
-	for name := range jsonbody.Members(body) {
-		if _, ok := s.expected[s.fold(name)]; ok {
-			return false
-		}
-	}
-	return true
 }
 
 func (s *shape) missesAll(body []byte) bool {
