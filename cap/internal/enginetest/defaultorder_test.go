@@ -68,6 +68,59 @@ func TestDefaultOrderIsThatOfEachPublisher(t *testing.T) {
 	})
 }
 
+// The handler is that of docs/batches.md.
+func TestBatchHandlerChargesEachOrderOfAKeyOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		charged := testrig.NewJournal()
+		declinedUntil := time.Now().Add(10 * time.Second)
+		r := testrig.Running(t, cap.Options{}, subscribe.ToBatch("t", func(ctx context.Context, orders []string) error {
+			failed := subscribe.BatchErrors{}
+			for i, order := range orders {
+				if order == "1" && time.Now().Before(declinedUntil) {
+					failed[i] = errors.New("declined")
+				} else {
+					failed[i] = charged.Handler(ctx, order)
+				}
+			}
+			return failed
+		}))
+		publishWithKey(t, r, "k", "1", "2", "3", "4", "5")
+		testrig.Elapse(time.Minute)
+		charged.Is(t, "1", "2", "3", "4", "5")
+	})
+}
+
+func TestAKeyNeverEndsTheRetriesSooner(t *testing.T) {
+	t.Parallel()
+	for _, count := range []int{1, 3, 4, 6, 20, 50} {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			attempts := map[string][]time.Duration{}
+			begun := time.Now()
+			r := testrig.Running(t, cap.Options{}, subscribe.To("t", func(_ context.Context, body string) error {
+				mu.Lock()
+				defer mu.Unlock()
+				attempts[body] = append(attempts[body], time.Since(begun).Truncate(time.Second))
+				return errors.New("unavailable")
+			}, subscribe.FailedRetryCount(count)))
+			publishWithKey(t, r, "k", "keyed")
+			testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "plain"))
+			testrig.Elapse(time.Duration(count+5) * time.Minute)
+
+			mu.Lock()
+			defer mu.Unlock()
+			keyed := attempts["keyed"]
+			if len(keyed) != count || len(attempts["plain"]) != count || keyed[count-1] < time.Duration(count-3)*time.Minute {
+				t.Errorf("FailedRetryCount(%d): the attempts were at %v", count, attempts)
+			}
+			if count > 4 && keyed[3] > 5*time.Second {
+				t.Errorf("FailedRetryCount(%d): the key makes no retry come sooner: %v", count, keyed)
+			}
+		})
+	}
+}
+
 func TestInstancesThatStartTogetherAreOnePublisher(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
