@@ -137,7 +137,8 @@ func (o *publishOptions) set(key, value string) {
 }
 
 // WithDelay sends the message d after it was published, by the database's clock. 0
-// means at once.
+// means at once. It cannot be combined with WithKey, except in a timer, because the message
+// would delay all later ones of its key.
 func WithDelay(d time.Duration) PublishOption {
 	return func(o *publishOptions) {
 		if d < 0 {
