@@ -11,6 +11,7 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/capbus/gocap/cap"
@@ -19,24 +20,23 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// These come from the semantic conventions. Importing package semconv would force its
-// release of OpenTelemetry on every program; integration/telemetry compares them with it.
+// These come from the semantic conventions.
 const (
-	schemaURL  = "https://opentelemetry.io/schemas/1.44.0"
+	schemaURL  = semconv.SchemaURL
 	otherError = "_OTHER"
 
-	systemKey         = attribute.Key("messaging.system")
-	destinationKey    = attribute.Key("messaging.destination.name")
-	operationNameKey  = attribute.Key("messaging.operation.name")
-	operationTypeKey  = attribute.Key("messaging.operation.type")
-	groupKey          = attribute.Key("messaging.consumer.group.name")
-	batchCountKey     = attribute.Key("messaging.batch.message_count")
-	messageIDKey      = attribute.Key("messaging.message.id")
-	bodySizeKey       = attribute.Key("messaging.message.body.size")
-	conversationIDKey = attribute.Key("messaging.message.conversation_id")
-	serverAddressKey  = attribute.Key("server.address")
-	serverPortKey     = attribute.Key("server.port")
-	errorTypeKey      = attribute.Key("error.type")
+	systemKey         = semconv.MessagingSystemKey
+	destinationKey    = semconv.MessagingDestinationNameKey
+	operationNameKey  = semconv.MessagingOperationNameKey
+	operationTypeKey  = semconv.MessagingOperationTypeKey
+	groupKey          = semconv.MessagingConsumerGroupNameKey
+	batchCountKey     = semconv.MessagingBatchMessageCountKey
+	messageIDKey      = semconv.MessagingMessageIDKey
+	bodySizeKey       = semconv.MessagingMessageBodySizeKey
+	conversationIDKey = semconv.MessagingMessageConversationIDKey
+	serverAddressKey  = semconv.ServerAddressKey
+	serverPortKey     = semconv.ServerPortKey
+	errorTypeKey      = semconv.ErrorTypeKey
 )
 
 // Attributes that the semantic conventions do not define.
