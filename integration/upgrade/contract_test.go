@@ -36,3 +36,10 @@ func testContractFiles(t *testing.T, d *deployment, writerProgram, readerProgram
 	reader.wantContractFailure("Name", "check contracts", file, renamed)
 	reader.stop()
 }
+
+// testNamedContractFiles is testContractFiles for a service whose DefaultGroupName is the files' title.
+func testNamedContractFiles(t *testing.T, d *deployment, writerProgram, readerProgram string) {
+	t.Helper()
+	d.cfg.DefaultGroup = "billing"
+	testContractFiles(t, d, writerProgram, readerProgram)
+}

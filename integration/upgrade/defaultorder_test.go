@@ -3,7 +3,6 @@ package upgrade
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -13,6 +12,12 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
+)
+
+// These say whether the events of keyedTraffic must keep their order.
+const (
+	keyOrder = true
+	anyOrder = false
 )
 
 // keyedTraffic publishes events with keys. It remembers which of them may be overtaken.
@@ -47,50 +52,114 @@ func (k *keyedTraffic) check() {
 	wantOneEffectEach(k.d.t, k.events, k.d.drain(len(k.events)))
 }
 
+// testQueueWithoutOrderOption has the working tree keep the order of keys in a queue that the release has
+// created for a subscription without an order option.
+func testQueueWithoutOrderOption(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	d.cfg.WithoutOrderOption = true
+	traffic := &keyedTraffic{d: d}
+	old := start(t, oldProgram, "old", d.cfg)
+	old.do("publish", traffic.add(service.Event{Name: "without a key"}, anyOrder)) // both groups exist once it is handled
+	traffic.publish(anyOrder, old)
+	old.stop()
+	current := start(t, newProgram, "new", d.cfg)
+	traffic.publish(keyOrder, current)
+	current.stop()
+}
+
 // testDefaultOrderRollout deploys a subscription without an order option, whose messages have keys, and rolls it
-// back. The order holds while no instance of the release runs.
+// back. The order holds throughout.
 func testDefaultOrderRollout(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	d.cfg.WithoutOrderOption = true
 	traffic := &keyedTraffic{d: d}
 	old := start(t, oldProgram, "old", d.cfg)
-	old.do("publish", traffic.add(service.Event{Name: "without a key"}, false)) // both groups exist once it is handled
-	traffic.publish(false, old)
-	faulty := d.cfg
-	faulty.Faulty = true
-	faulty.SoundBroker = true
-	first := start(t, newProgram, "first", faulty)
-	traffic.publish(false, old, first)
+	old.do("publish", traffic.add(service.Event{Name: "without a key"}, anyOrder)) // both groups exist once it is handled
+	traffic.publish(keyOrder, old)
+	publisher := d.publisherID()
+	first := start(t, newProgram, "first", d.withFaultyHandlers())
+	traffic.publish(keyOrder, old, first)
 	old.stop()
-	second := start(t, newProgram, "second", faulty)
-	traffic.publish(true, first, second)
+	second := start(t, newProgram, "second", d.withFaultyHandlers())
+	traffic.publish(keyOrder, first, second)
 
-	blocked := []service.Event{traffic.add(service.Event{Name: "key-1", Key: "k"}, false), traffic.add(service.Event{Name: "behind", Key: "k"}, false)}
-	first.do("publish", blocked[0])
-	first.awaitReceived(blocked[0], operator.Retrying)
-	second.do("publish", blocked[1])
-	second.awaitReceived(blocked[1], operator.Scheduled)
+	traffic.block(first)
+	traffic.publishBehind(second)
 	second.stop()
 	first.stop()
-	if d.effectsWhere(map[string]any{"name": blocked[1].Name}) > 0 {
-		t.Error("an event has overtaken one that fails")
-	}
-	publisher := d.publisherID()
-	if d.db != nil {
-		stored := harness.Strings(t, d.db, "SELECT ordering_key FROM cap_received WHERE expires_at IS NULL")
-		if want := wire.ScopedKey("k", publisher, ""); !slices.Equal(stored, []string{want, want}) {
-			t.Errorf("the unfinished rows have the keys %q, want %q", stored, want)
-		}
-	}
+	d.wantBlockedKeys(publisher)
 
-	old = start(t, oldProgram, "old, restarted", d.cfg) // it finishes the rows with scoped keys
-	traffic.publish(false, old)
+	old = start(t, oldProgram, "old, restarted", d.cfg)
+	traffic.publish(keyOrder, old)
 	old.stop()
 	first = start(t, newProgram, "first, restarted", d.cfg)
-	traffic.publish(true, first)
+	traffic.publish(keyOrder, first)
 	first.stop()
 	if id := d.publisherID(); id != publisher {
 		t.Errorf("the id of the outbox was %s, and is %s after the rollback", publisher, id)
+	}
+}
+
+// testScopedKeys has one version leave a blocked key. The other version publishes with the same publisher id,
+// and so its message waits behind that key.
+func testScopedKeys(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	d.cfg.WithoutOrderOption = true
+	traffic := &keyedTraffic{d: d}
+	first := start(t, firstProgram, "first", d.withFaultyHandlers())
+	traffic.block(first)
+	first.stop()
+	publisher := d.publisherID()
+
+	second := start(t, secondProgram, "second", d.withFaultyHandlers())
+	behind := traffic.publishBehind(second)
+	second.stop()
+	if id := behind.Headers["cap-publisher"]; id != publisher {
+		t.Errorf("the second version publishes as %q, want %q", id, publisher)
+	}
+	d.wantBlockedKeys(publisher)
+
+	second = start(t, secondProgram, "second, repaired", d.cfg)
+	traffic.check()
+	second.stop()
+}
+
+// withFaultyHandlers returns the configuration of an instance on which only handlers fail.
+func (d *deployment) withFaultyHandlers() service.Config {
+	cfg := d.cfg
+	cfg.Faulty = true
+	cfg.SoundBroker = true
+	return cfg
+}
+
+// block publishes an event of the key "k", and waits until it has failed. All instances must have faulty handlers.
+func (k *keyedTraffic) block(in *instance) {
+	k.d.t.Helper()
+	e := k.add(service.Event{Name: "key-1", Key: "k"}, keyOrder)
+	in.do("publish", e)
+	in.awaitReceived(e, operator.Retrying)
+}
+
+// publishBehind publishes another event of the blocked key, and returns its inbox row.
+func (k *keyedTraffic) publishBehind(in *instance) *operator.Message {
+	k.d.t.Helper()
+	e := k.add(service.Event{Name: "behind", Key: "k"}, keyOrder)
+	in.do("publish", e)
+	return in.awaitReceived(e, operator.Scheduled)
+}
+
+// wantBlockedKeys checks that the events of block and publishBehind wait under the same scoped key.
+func (d *deployment) wantBlockedKeys(publisher string) {
+	d.t.Helper()
+	if d.effectsWhere(map[string]any{"name": "behind"}) > 0 {
+		d.t.Error("an event has overtaken one that fails")
+	}
+	if d.db == nil {
+		return
+	}
+	stored := harness.Strings(d.t, d.db, "SELECT ordering_key FROM cap_received WHERE expires_at IS NULL")
+	if want := wire.ScopedKey("k", publisher, ""); !slices.Equal(stored, []string{want, want}) {
+		d.t.Errorf("the unfinished rows have the keys %q, want %q", stored, want)
 	}
 }
 
@@ -102,39 +171,6 @@ func (d *deployment) publisherID() string {
 		d.t.Fatalf("the outbox has the ids %v", entries)
 	}
 	return entries[0].Name
-}
-
-// testNewQueueRollback follows the changelog's way back from queues that the working tree has created.
-func testNewQueueRollback(t *testing.T, d *deployment, oldProgram, newProgram string) {
-	t.Helper()
-	d.cfg.WithoutOrderOption = true
-	traffic := &keyedTraffic{d: d}
-	current := start(t, newProgram, "new", d.cfg)
-	traffic.publish(true, current)
-
-	refused := launch(t, oldProgram, "old, unchanged", d.cfg)
-	if reply := refused.exchange(service.Command{Op: "start"}); !strings.Contains(reply.Error, "x-single-active-consumer") {
-		t.Errorf("without AsIs, the start of the release has the result %q", reply.Error)
-	}
-	refused.kill()
-
-	cfg := d.cfg
-	cfg.Broker.QueuesAsIs = true
-	old := start(t, oldProgram, "old", cfg)
-	traffic.publish(false, current, old)
-	current.stop()
-	old.do("publish", traffic.add(service.Event{Name: "without a key"}, false))
-	traffic.publish(false, old)
-	old.stop()
-}
-
-// deployOnRabbitMQ is for scenarios that the working tree may begin. The plain group's queue is from before
-// the upgrade, because a release cannot declare one that the working tree has created; see testNewQueueRollback.
-func deployOnRabbitMQ(t *testing.T) *deployment {
-	t.Helper()
-	d := broker{start: useRabbitMQ}.deploy(t)
-	d.declareWithoutOrder("plain")
-	return d
 }
 
 // declareWithoutOrder gives a group a RabbitMQ queue without a single active consumer.

@@ -55,3 +55,15 @@ func testJobProcessesRollout(t *testing.T, d *deployment, oldProgram, newProgram
 	api.stop()
 	old.stop()
 }
+
+// testLocalQueue has one version pass on a job for which it has no handler, to a worker that the other has described.
+func testLocalQueue(t *testing.T, d *deployment, workerProgram, otherProgram string) {
+	t.Helper()
+	worker := start(t, workerProgram, "worker", d.cfg)
+	other := start(t, otherProgram, "worker without the keyed group", d.with("plain"))
+	job := service.Event{Name: "job", Key: "k"}
+	other.do("publish", job)
+	wantOneEffectEach(t, []service.Event{job}, d.drain(1))
+	other.stop()
+	worker.stop()
+}

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
@@ -78,27 +77,13 @@ func wantReply(t *testing.T, op string, earlier json.RawMessage, readers ...*ins
 	t.Helper()
 	want := map[string]string{}
 	flatten(want, "", earlier)
-	readRejections(want)
 	for _, in := range readers {
 		got := map[string]string{}
 		flatten(got, "", in.do(op).State)
-		readRejections(got)
 		for path, value := range want {
 			if got[path] != value {
 				t.Errorf("%s reads %s as %s, want %s", in.name, path, got[path], value)
 			}
-		}
-	}
-}
-
-// readRejections translates the white space at the end of an error text, which 0.11.0 shows as it is stored,
-// to the field that stands for it.
-func readRejections(values map[string]string) {
-	for path, value := range values {
-		message, isError := strings.CutSuffix(path, "/last_error")
-		if text, marked := strings.CutSuffix(value, `\t\n\t\n"`); isError && marked {
-			values[path] = text + `"`
-			values[message+"/rejected"] = "true"
 		}
 	}
 }

@@ -93,3 +93,43 @@ func (d *deployment) tenantDigests() (digests []string) {
 	}
 	return digests
 }
+
+// testTenantsKeys has one version's tracker store a key for a tenant, and a key without one. For the other version,
+// the first counts for no other tenant, and the second for all.
+func testTenantsKeys(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	const tenant = `R&D <"é">`
+	d.cfg.TenantHeader = "org"
+	handled := 0
+	// isNew reports whether the tracker takes a key for new. An empty tenant means none.
+	isNew := func(in *instance, tenant, key string) bool {
+		e := service.Event{Name: key}
+		if tenant != "" {
+			e.Headers = map[string]string{"org": tenant}
+		}
+		in.do("publish", e)
+		handled++
+		return d.drain(handled)[handled-1].First
+	}
+	first := start(t, firstProgram, "first", d.cfg)
+	if !isNew(first, tenant, "own") || !isNew(first, "", "common") {
+		t.Fatal("an empty tracker knows a key")
+	}
+	first.stop()
+
+	second := start(t, secondProgram, "second", d.cfg)
+	for _, c := range []struct {
+		tenant, key string
+		isNew       bool
+	}{
+		{tenant: tenant, key: "own"},
+		{tenant: "", key: "own"},
+		{tenant: "acme", key: "own", isNew: true},
+		{tenant: "acme", key: "common"},
+	} {
+		if got := isNew(second, c.tenant, c.key); got != c.isNew {
+			t.Errorf("the key %q of the tenant %q: new is %t", c.key, c.tenant, got)
+		}
+	}
+	second.stop()
+}

@@ -27,8 +27,6 @@ type Broker struct {
 	Version  string // Options.Version, to keep tests on one server apart
 	Prefix   string // does the same for the names in SNS and SQS, and is Pulsar's namespace and RocketMQ's topic
 	Shared   string // the one topic or stream that carries everything, if any
-
-	QueuesAsIs bool // on RabbitMQ
 }
 
 // Transport is a transport that the service closes.
@@ -53,11 +51,7 @@ func (Format1) OpenTransport(b Broker) Transport {
 	case "memqueue":
 		return inProcess{memqueue.New(memqueue.Config{})}
 	case "rabbitmq":
-		cfg := rabbitmq.Config{URL: b.Address}
-		if b.QueuesAsIs {
-			cfg.Queue = rabbitmq.AsIs
-		}
-		return rabbitmq.New(cfg)
+		return rabbitmq.New(rabbitmq.Config{URL: b.Address})
 	default:
 		return nil
 	}

@@ -1,6 +1,7 @@
 // Package service is the application of the upgrade tests. It is compiled against each
 // release and the working tree, so it may use only the public API of 0.1.0. The packages
-// from format2 on add what later releases introduced.
+// from format2 on add what later releases introduced. A release compiles them all with the
+// language version of its own go.mod, which is Go 1.26 up to 0.12.0.
 package service
 
 import (
@@ -66,6 +67,10 @@ type Config struct {
 
 	// This needs format 10.
 	Unreliable bool // the command "lose broker" stops sending
+
+	// These need format 12.
+	DefaultGroup    string // Options.DefaultGroupName
+	DeleteSucceeded bool   // SucceedMessageExpiredAfter is negative
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
