@@ -53,7 +53,7 @@ func TestSettingsAndOccasionalExpiriesAreShownQuietly(t *testing.T) {
 func TestANoteOfSeveralInstancesIsShownOnceWithItsRemedy(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
-		// These texts are those of release 0.11.0.
+		// Instances of the last release report these texts, so they are spelled out.
 		const (
 			backlog = "a subscription has a backlog while this process uses little CPU: the handler of subscription s of group %s takes %dms, and has 2 workers"
 			failing = "most attempts of a subscription fail: %d of 99 attempts of subscription s of group shard-1 have failed in 1m0s"

@@ -27,7 +27,7 @@ func (w withoutTenants) Once(ctx context.Context, key string, fn func(context.Co
 	return w.inner.Once(cap.ContextWithTenant(ctx, ""), key, func(context.Context) error { return fn(ctx) })
 }
 
-// A message without a tenant has the key that release 0.11.0 uses for all, so it stands for an instance of that.
+// A message without a tenant has the plain key, which counts for all tenants.
 func TestEachTenantHasKeysOfItsOwn(t *testing.T) {
 	t.Parallel()
 	for name, tracker := range map[string]idempotency.Tracker{

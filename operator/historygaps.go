@@ -102,8 +102,8 @@ func (o *Operator) storedRetentions(ctx context.Context, f Filter) (periods []re
 	return periods, nil
 }
 
-// runningRetentions returns a period for each running instance of the scope. One that does not report its
-// retention has the assumed one.
+// runningRetentions returns a period for each running instance of the scope. An unreported one has the
+// assumed retention.
 func runningRetentions(f Filter, instances []Instance, assumed time.Duration) (periods []retentionPeriod) {
 	for _, in := range instances {
 		switch {

@@ -5,17 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/capbus/gocap/internal/consumer"
 )
 
-// errNoGroup also names the group that a deployed service without DefaultGroupName has, whose queue it must keep.
+// errNoGroup warns of a new name, because a deployed service must keep its queue.
 func errNoGroup(s Subscription) error {
-	err := fmt.Errorf("subscription %s has no group; set Options.DefaultGroupName to a name that no other service has", s)
-	if former := consumer.FormerDefaultGroup(); former != "" {
-		return fmt.Errorf("%w, or to %q if the service is already deployed without one", err, former)
-	}
-	return err
+	return fmt.Errorf("subscription %s has no group; set Options.DefaultGroupName to a name that no other service has, "+
+		"or to the group that `gocap instances` shows if the service is already deployed", s)
 }
 
 // checkNames refuses an unnamed handler beside a named one of its topic. Waiting messages are stored under the

@@ -48,7 +48,7 @@ func TestEveryTrackerKeepsTenantsApart(t *testing.T) {
 	})
 }
 
-// A call without a tenant does what every call of release 0.11.0 does, so this is also a rollout and a rollback.
+// A call without a tenant stores the plain key, as every call did in the formats up to 11.
 func testTenantKeys(t *testing.T, tr idempotency.Tracker) {
 	t.Helper()
 	errDeclined := errors.New("declined")

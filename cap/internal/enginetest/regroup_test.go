@@ -21,11 +21,11 @@ func inTx(fn func(context.Context, string) error) func(context.Context, string) 
 	return handlercall.TxWrapper(fn, fn)
 }
 
-// Up to 0.11.0, a program without DefaultGroupName had a group all the same, whose entry lists only topics.
+// In the stored formats up to 11, a program without DefaultGroupName has a group all the same, whose entry lists only topics.
 func TestLeavingTheFormerDefaultGroupIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const former = "cap.queue.github.com/capbus/gocap/cap/internal/enginetest"
+		const former = "cap.queue.example.com/billing"
 		r, sub := testrig.New(t, cap.Options{}), subscribe.To("order", chargeOrder)
 		entry := metadata.KnownGroup{Name: former, Version: "v1", Topics: []string{"order"}}
 		testrig.MustDo(t, metadata.Open[metadata.KnownGroup](r.Store, metadata.KnownGroups).Put(t.Context(), "old", entry, time.Hour))
@@ -35,6 +35,25 @@ func TestLeavingTheFormerDefaultGroupIsRefused(t *testing.T) {
 		}
 		r.Again(t, cap.Options{DefaultGroupName: former}, sub).Started(t)
 	})
+}
+
+func TestAnotherProgramsGroupIsNoFormerDefaultGroup(t *testing.T) {
+	t.Parallel()
+	for name, entry := range map[string]metadata.KnownGroup{
+		"with a chosen name": {Name: "shipping", Topics: []string{"order"}},
+		"with other topics":  {Name: "cap.queue.shipping", Topics: []string{"parcel"}},
+		"of format 12":       {Name: "cap.queue.shipping", Topics: []string{"order"}, Program: "shipping"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := testrig.New(t, cap.Options{})
+				entry.Version = "v1"
+				testrig.MustDo(t, metadata.Open[metadata.KnownGroup](r.Store, metadata.KnownGroups).Put(t.Context(), "other", entry, time.Hour))
+				r.Again(t, cap.Options{DefaultGroupName: "billing"}, subscribe.To("order", chargeOrder)).Started(t)
+			})
+		})
+	}
 }
 
 func TestAChangeOfGroupIsRefused(t *testing.T) {
