@@ -2,6 +2,7 @@ package election_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -20,8 +21,8 @@ const lease = 15 * time.Second
 type link struct {
 	storage.Metadata
 
-	down, forgets atomic.Bool
-	failures      atomic.Int32
+	down, forgets, blind atomic.Bool
+	failures             atomic.Int32
 }
 
 var errDown = errors.New("the database is down")
@@ -44,12 +45,23 @@ func (l *link) DeleteEntry(ctx context.Context, kind, name string) error {
 	return l.Metadata.DeleteEntry(ctx, kind, name)
 }
 
+func (l *link) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
+	if l.blind.Load() {
+		return nil, nil
+	}
+	return l.Metadata.Entries(ctx, q)
+}
+
 func (l *link) run(ctx context.Context, name string, work func(context.Context) error) error {
-	return election.Election{Store: l, Name: name, Lease: lease, Report: func(_ context.Context, err error, _ time.Duration) {
+	return l.election(name).Run(ctx, work)
+}
+
+func (l *link) election(name string) election.Election {
+	return election.Election{Store: l, Name: name, Candidate: rand.Text(), Lease: lease, Report: func(_ context.Context, err error, _ time.Duration) {
 		if err != nil {
 			l.failures.Add(1)
 		}
-	}}.Run(ctx, work)
+	}}
 }
 
 // stand starts a candidate that works for as long as it may, and reports whether it does.
@@ -154,6 +166,63 @@ func TestNoteReachesTheSuccessorInItsJob(t *testing.T) {
 				t.Error(err)
 			}
 			time.Sleep(10 * lease)
+		}
+	})
+}
+
+// The work ends while the store is unreachable, so the claim cannot be withdrawn.
+func TestCandidateDoesNotWaitForItsOwnClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := &link{Metadata: memstore.New(memstore.Config{})}
+		e := l.election("job")
+		err := e.Run(t.Context(), func(context.Context) error {
+			l.down.Store(true)
+			return errDown
+		})
+		if !errors.Is(err, errDown) {
+			t.Fatalf("Run returned %v", err)
+		}
+		time.Sleep(2 * time.Second)
+		l.down.Store(false)
+		begun := time.Now()
+		if err := e.Run(t.Context(), func(context.Context) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		if waited := time.Since(begun); waited > time.Second {
+			t.Errorf("the second election took %v", waited)
+		}
+	})
+}
+
+func TestWaitingCandidateWithdrawsItsEarlierClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := memstore.New(memstore.Config{})
+		var elections []election.Election
+		for range 2 { // each leaves a claim, without seeing the other's
+			l := &link{Metadata: store}
+			l.blind.Store(true)
+			e := l.election("job")
+			if err := e.Run(t.Context(), func(context.Context) error { l.down.Store(true); return nil }); err != nil {
+				t.Fatal(err)
+			}
+			l.down.Store(false)
+			l.blind.Store(false)
+			elections = append(elections, e)
+		}
+		begun := time.Now()
+		var all sync.WaitGroup
+		for _, e := range elections {
+			all.Go(func() {
+				if err := e.Run(t.Context(), func(context.Context) error { return nil }); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		if waited := time.Since(begun); waited >= lease-time.Second {
+			t.Errorf("the claims had to expire: the elections took %v", waited)
 		}
 	})
 }
