@@ -98,6 +98,10 @@ type Config struct {
 	// takes two round trips. If the assertion is wrong, a message can overtake a refused one.
 	// Defaults to false.
 	UnlimitedQuorumQueues bool
+	// NoDeliveryLimit asserts that the queues of ordered groups have no delivery limit, which AMQP cannot
+	// verify. Without it, such a group stops receiving from an existing queue before RabbitMQ 4's default
+	// limit would drop a message. If the assertion is wrong, that message can be lost. Defaults to false.
+	NoDeliveryLimit bool
 
 	// Routes places topics, with their Options.TopicNamePrefix, in an existing topology, whatever
 	// the bus's version is. Other topics use Exchange. See docs/adopting.md.
@@ -162,7 +166,8 @@ type Config struct {
 //     one queue for all its topics. To read Watermill's own queues instead, set
 //     Config.WatermillQueues.
 //   - Consume: consumer tag, exclusive, arguments; a prefetch above 1 is an upper
-//     bound of the window (1 is what every constructor sets).
+//     bound of the window (1 is what every constructor sets). Exclusive has no
+//     effect on a queue with x-single-active-consumer.
 //   - TopologyBuilder: declares the exchange and, for each topic of a group,
 //     queue and binding; DefaultTopologyBuilder means ours, which does the same.
 //

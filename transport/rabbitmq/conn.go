@@ -28,7 +28,15 @@ const (
 	closeTimeout = 500 * time.Millisecond
 	// abandonGrace is how long more than maxAbandoned requests may stay unfinished.
 	abandonGrace = 3 * time.Second
+	// consumeHeartbeat decides how long a lost instance stays a queue's single active consumer: the
+	// broker closes a silent connection after two to three heartbeats.
+	consumeHeartbeat = 4 * time.Second
+	// readPatience is how long the client waits for a frame with its default heartbeat.
+	readPatience = 15 * time.Second
 )
+
+// consumeLink is the name of the connection that consumes.
+const consumeLink = "consume"
 
 // conn is one connection. When it is lost, its link opens another.
 type conn struct {
@@ -56,6 +64,17 @@ func (c rawConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+// patientConn keeps consumeHeartbeat from shortening the client's own wait, which a busy broker or
+// a slow link would exceed.
+type patientConn struct{ net.Conn }
+
+func (c patientConn) SetReadDeadline(t time.Time) error {
+	if earliest := time.Now().Add(readPatience); !t.IsZero() && t.Before(earliest) {
+		t = earliest
+	}
+	return c.Conn.SetReadDeadline(t)
+}
+
 // dial connects to one host; ctx ends it at any moment.
 func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 	address, err := url.Parse(c.URL)
@@ -70,6 +89,10 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 	co := &conn{done: make(chan struct{})}
 	cfg := c.settings(name)
 	cfg.SASL = watchLogins(ctx, cfg.SASL)
+	setsHeartbeat := name == consumeLink && cfg.Heartbeat == 0 && !address.Query().Has("heartbeat")
+	if setsHeartbeat {
+		cfg.Heartbeat = consumeHeartbeat
+	}
 	custom := cfg.Dial
 	var secured *tls.Config
 	if address.Scheme == "amqps" {
@@ -85,6 +108,9 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 			return nil, err
 		}
 		co.raw = rawConn{nc}
+		if setsHeartbeat {
+			co.raw = patientConn{co.raw}
+		}
 		stop = context.AfterFunc(ctx, func() { _ = nc.Close() })
 		if err := nc.SetDeadline(time.Now().Add(c.DialTimeout)); err != nil { // of the handshake
 			return co.raw, err

@@ -30,7 +30,8 @@
 // From RabbitMQ 4 on, a quorum queue drops a message after 20 requeues by default.
 // This package declares queues without that limit. On existing queues that may have
 // one, it republishes a message instead of requeueing it repeatedly. An ordered group
-// cannot do that, so Audit reports its repeatedly interrupted deliveries.
+// cannot do that, so Audit reports its repeatedly interrupted deliveries, and Receive
+// fails once one has been interrupted more than 15 times; see Config.NoDeliveryLimit.
 //
 // # Broker retry
 //
@@ -44,7 +45,9 @@
 //
 // One connection publishes and one consumes, because during an alarm the broker stops
 // reading from connections that publish. Both are opened, and reopened, on demand. An
-// unreachable broker causes transport.ErrUnavailable, never a failed start.
+// unreachable broker causes transport.ErrUnavailable, never a failed start. The consuming
+// connection asks for a heartbeat of 4 s, unless the URL or Config.AMQP sets one, so that
+// the broker replaces a lost receiver within 15 s.
 //
 // A custom amqp091.Authentication in Config.AMQP is asked for each connection. If its password
 // is an OAuth 2 token (a JWT), it is also asked before that expires, and the open connections
@@ -89,6 +92,7 @@ type shared struct {
 
 	lastingQueues     sync.Map // set of the declared queues whose disappearance is a loss
 	missingQueues     sync.Map // set of the lasting queues that were not found, and are yet to be created again
+	lostConsumers     sync.Map // queue with a single active consumer to when its receiver lost the connection
 	watermillQueues   sync.Map // see noteWatermillQueues
 	orderRisks        sync.Map // set of sentences about ordered groups
 	auditor           broker.Auditor
@@ -120,7 +124,7 @@ func New(cfg Config) *Transport {
 	full := cfg.withDefaults()
 	return &Transport{cfg: full.forVersion(""), given: cfg, shared: &shared{
 		publish: newPublisher(full, newLink(full, "publish")),
-		consume: newLink(full, "consume"),
+		consume: newLink(full, consumeLink),
 		auditor: broker.Auditor{Logger: full.Logger, Interval: 4 * full.RefreshInterval}, // the broker logs each missing queue
 	}}
 }
