@@ -81,6 +81,39 @@ func TestGroupsDivideThePoolAmongTheirDefaultWorkers(t *testing.T) {
 	}
 }
 
+func TestDefaultWorkersLeaveConnectionsForThoseThatAreSet(t *testing.T) {
+	t.Parallel()
+	const size = 20
+	for name, c := range map[string]struct {
+		other []subscribe.Option
+		want  int
+	}{
+		"own workers":        {[]subscribe.Option{subscribe.OwnWorkers(), subscribe.Concurrency(6)}, 10},
+		"another group":      {[]subscribe.Option{subscribe.Group("other"), subscribe.Concurrency(6)}, 10},
+		"the same workers":   {[]subscribe.Option{subscribe.Concurrency(6)}, 16},
+		"more than the pool": {[]subscribe.Option{subscribe.OwnWorkers(), subscribe.Concurrency(100)}, 16},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, harness.OpenStore(t, "postgres", harness.NewPostgres(t), size))
+			s.start(s.record, 1, func(o *cap.Options) {
+				o.Subscriptions = []subscribe.Subscription{harness.Subscribe("default", s.record), harness.Subscribe("set", s.record, c.other...)}
+			})
+			op, err := s.bus.Operator()
+			harness.Must(t, err)
+			instances, err := op.Instances(t.Context())
+			harness.Must(t, err)
+			workers := map[string]int{}
+			for _, sub := range instances[0].Subscriptions {
+				workers[sub.Name] = sub.Concurrency
+			}
+			if want := max(runtime.NumCPU(), c.want); workers["default"] != want {
+				t.Errorf("the workers are %v, want %d by default", workers, want)
+			}
+		})
+	}
+}
+
 func TestTimedRequestsKeepTheirRateBesideABacklogOfDefaultWorkers(t *testing.T) { //nolint:paralleltest // it measures real time
 	testenv.Timed(t)
 	eachPoolSize(t, func(s *service, size int) {
