@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -25,11 +25,11 @@ const (
 )
 
 // storeOverPgx returns a store whose *sql.DB takes its connections from a pgx pool. A limit of 0 means none.
-func storeOverPgx(t *testing.T, limit int) *gormstore.Store {
+func storeOverPgx(t *testing.T, conns int32, limit int) *gormstore.Store {
 	t.Helper()
 	cfg, err := pgxpool.ParseConfig(harness.NewPostgres(t))
 	harness.Must(t, err)
-	cfg.MaxConns = pgxConns
+	cfg.MaxConns = conns
 	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 	harness.Must(t, err)
 	t.Cleanup(pool.Close)
@@ -39,15 +39,16 @@ func storeOverPgx(t *testing.T, limit int) *gormstore.Store {
 }
 
 // startInvoicing publishes messages for 16 workers. Each handler writes in its transaction, calls between, and
-// writes with NoTx in the context that between returns.
-func startInvoicing(t *testing.T, store *gormstore.Store, log *harness.LogBuffer, between func(ctx context.Context) context.Context) *cap.Bus {
+// writes with NoTx.
+func startInvoicing(t *testing.T, store *gormstore.Store, log *harness.LogBuffer, between func()) {
 	t.Helper()
 	db := store.ContextDB()
 	handler := func(ctx context.Context, id int64) error {
 		if err := db.WithContext(ctx).Create(&invoice{ID: id}).Error; err != nil {
 			return err
 		}
-		outside := cap.ContextWithTx(between(ctx), cap.NoTx)
+		between()
+		outside := cap.ContextWithTx(ctx, cap.NoTx)
 		return db.WithContext(outside).Exec("INSERT INTO invoices (id) VALUES (?) ON CONFLICT DO NOTHING", -id).Error
 	}
 	bus := harness.StartBus(t, store, newQueue(), harness.WithLog(log, slog.LevelWarn),
@@ -60,28 +61,21 @@ func startInvoicing(t *testing.T, store *gormstore.Store, log *harness.LogBuffer
 		}
 		return nil
 	}))
-	return bus
 }
 
 func TestPoolThatHidesItsLimitIsNamed(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t) // a poll must time out
 	var log harness.LogBuffer
-	var inTx atomic.Int64
-	full := make(chan struct{})
-	fill := sync.OnceFunc(func() { close(full) })
-	stuck, unstick := context.WithCancel(t.Context())
-	defer unstick()
-	bus := startInvoicing(t, storeOverPgx(t, 0), &log, func(context.Context) context.Context {
-		if inTx.Add(1) == pgxConns-1 { // heartbeats have the last one
-			fill()
-		}
-		select {
-		case <-full:
-		case <-stuck.Done():
-		}
-		return stuck
-	})
+	store := storeOverPgx(t, pgxConns, 0)
+	bus := harness.StartBus(t, store, newQueue(), harness.WithLog(&log, slog.LevelWarn))
+	pool, err := store.DB().DB()
+	harness.Must(t, err)
+	for range pgxConns - 1 { // heartbeats have the last one
+		conn, err := pool.Conn(t.Context())
+		harness.Must(t, err)
+		t.Cleanup(func() { harness.Must(t, conn.Close()) })
+	}
 	testwait.Eventually(t, "the log names the remedy", func() bool { return strings.Contains(log.String(), "SetMaxOpenConns") })
 	testwait.Eventually(t, "Health names the remedy", func() bool {
 		return strings.Contains(strings.Join(bus.Health(t.Context()).Reasons, "\n"), "SetMaxOpenConns")
@@ -91,11 +85,28 @@ func TestPoolThatHidesItsLimitIsNamed(t *testing.T) {
 func TestPoolOverPgxWorksWithItsLimit(t *testing.T) {
 	t.Parallel()
 	var log harness.LogBuffer
-	store := storeOverPgx(t, pgxConns)
-	startInvoicing(t, store, &log, func(ctx context.Context) context.Context { return ctx })
+	store := storeOverPgx(t, pgxConns, pgxConns)
+	startInvoicing(t, store, &log, func() {})
 	harness.WaitIdle(t, store.DB())
 	wantRows(t, store.DB(), "invoices", 2*invoiceMessages)
 	if strings.Contains(log.String(), "SetMaxOpenConns") {
 		t.Errorf("the log is\n%s", log.String())
+	}
+}
+
+func TestHandlersLeaveAConnectionOfAPoolThatHidesItsLimit(t *testing.T) {
+	t.Parallel()
+	const defaultOfPgx = 4
+	var log harness.LogBuffer
+	var calls atomic.Int64
+	store := storeOverPgx(t, defaultOfPgx, 0)
+	startInvoicing(t, store, &log, func() {
+		calls.Add(1)
+		time.Sleep(30 * time.Millisecond) // the other workers can begin their transactions meanwhile
+	})
+	harness.WaitIdle(t, store.DB())
+	wantRows(t, store.DB(), "invoices", 2*invoiceMessages)
+	if n := calls.Load(); n != invoiceMessages {
+		t.Errorf("%d calls for %d messages; the log is\n%s", n, invoiceMessages, log.String())
 	}
 }

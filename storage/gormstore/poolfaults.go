@@ -14,8 +14,8 @@ import (
 // user may lack the privilege too.
 const reconnectInterval = 5 * time.Second
 
-const hiddenLimit = "the pool has no limit and keeps no idle connection; if it is from stdlib.OpenDBFromPool, handlers may " +
-	"hold all connections of the pgx pool; give SetMaxOpenConns that pool's MaxConns, unless it sets a tenant (see docs/databases.md)"
+const hiddenLimit = "the pool has no limit and keeps no idle connection; if it is from stdlib.OpenDBFromPool, the application may " +
+	"hold all connections of the pgx pool; raise that pool's MaxConns, and give it to SetMaxOpenConns unless the pool sets a tenant (see docs/sizing.md)"
 
 // reviewPool is given the error of a member's statement. If the pool may be the cause, it repairs the pool, or
 // adds the remedy to the error. Other statements of the store do not count, because some are allowed to be refused.
@@ -41,6 +41,15 @@ func (s *Store) mayHideLimit() bool {
 	hasBeenIdle := s.kept.forHandlers.Load()
 	stats := s.sqlDB.Stats()
 	return !hasBeenIdle && stats.MaxOpenConnections == 0 && stats.MaxIdleClosed > 0
+}
+
+// touchPool takes a connection and returns it at once.
+func (s *Store) touchPool(ctx context.Context) error {
+	conn, err := s.sqlDB.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 // reconnectLimit enforces reconnectInterval. It is safe for concurrent use.

@@ -63,6 +63,8 @@ type Slots struct {
 	size  int          // 0 if there is no limit
 	usage func() Usage // nil if the pool does not report it
 
+	learned Learned // see LearnedOf
+
 	engines atomic.Int64 // see InEngine
 
 	mu        sync.Mutex

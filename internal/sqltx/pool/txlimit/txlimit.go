@@ -17,6 +17,7 @@ type Pool struct {
 	identity any
 	usage    func() Usage
 	direct   func() bool // see OnServer; nil if the database may run in this process
+	hidden   Hidden      // see WithHidden
 }
 
 // NewPool takes a pointer that identifies the pool, and a function that describes it.
@@ -33,6 +34,12 @@ func SQLPool(db *sql.DB) Pool {
 // OnServer marks the database of p as a server. direct reports that no pooler is in between; nil means that this is unknown.
 func OnServer(p Pool, direct func() bool) Pool {
 	p.direct = func() bool { return direct != nil && direct() }
+	return p
+}
+
+// WithHidden marks p as a pool that may have a limit which it does not report.
+func WithHidden(p Pool, hidden Hidden) Pool {
+	p.hidden = hidden
 	return p
 }
 
@@ -91,7 +98,7 @@ func OfPool(pool Pool, size int) *Slots {
 	defer shared.mu.Unlock()
 	s := shared.slots[k].Value()
 	if s == nil {
-		s = &Slots{size: size, usage: pool.usage}
+		s = &Slots{size: size, usage: pool.usage, learned: Learned{pool: pool.hidden}}
 		shared.slots[k] = weak.Make(s)
 		runtime.AddCleanup(s, forget, k)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/diag/callsite"
@@ -16,6 +17,9 @@ var (
 	errSeparateTx = errors.New("gocap: the transaction was begun without the context of the handler or transaction in which it writes, " +
 		"so a retry would repeat it; begin it with BeginTx(ctx) or db.WithContext(ctx) or, " + Remedy)
 )
+
+// ErrNotBegun means that a statement should run on the pool; see State.IfBegun.
+var ErrNotBegun = errors.New("gocap: the handler's transaction has not begun")
 
 // Refusal keeps the first mistake for which a call was refused. No retry can cure it, so it fails the message
 // permanently, whatever the handler makes of the error. It is safe for concurrent use.
@@ -61,8 +65,8 @@ func Refuse(ctx context.Context, mistake error) error {
 	return err
 }
 
-// CallInOnce calls the function of a tracker whose key is not in the context's transaction. The function must not
-// use that transaction, and what it writes outside it is not repeated. It cannot succeed after a refusal, because
+// CallInOnce calls the function of a tracker whose key is not in the context's transaction. The function may only
+// read in that transaction, and what it writes outside it is not repeated. It cannot succeed after a refusal, because
 // the key would keep the corrected program from running it.
 func CallInOnce(ctx context.Context, fn func(context.Context) error) error {
 	if err := fn(InOnce(ctx)); err != nil {
@@ -73,10 +77,30 @@ func CallInOnce(ctx context.Context, fn func(context.Context) error) error {
 
 // InOnce returns the context of such a function.
 func InOnce(ctx context.Context) context.Context {
-	if From(ctx).Tx == nil {
+	outside := From(ctx)
+	if outside.Tx == nil || outside.InOnce {
 		return ctx
 	}
-	return With(ctx, State{InOnce: true, Tx: func(ctx context.Context) (any, error) { return nil, Refuse(ctx, errInOnce) }})
+	refuse := func(ctx context.Context) (any, error) { return nil, Refuse(ctx, errInOnce) }
+	return With(ctx, State{InOnce: true, Tx: refuse, outsideOnce: &outside})
+}
+
+// ReadsInOnce reports whether ctx is from InOnce, and there are queries which are all plain reads.
+func ReadsInOnce(ctx context.Context, syntax sqlkind.Syntax, queries ...string) bool {
+	mayWrite := func(query string) bool { return syntax.Of(query) != sqlkind.Read }
+	return From(ctx).InOnce && len(queries) > 0 && !slices.ContainsFunc(queries, mayWrite)
+}
+
+// AllowReads returns the context in which to look for the transaction of some statements. After InOnce, plain reads
+// join a transaction that has begun, so that they see its writes. They begin none, because it could wait for the
+// tracker's own transaction.
+func AllowReads(ctx context.Context, syntax sqlkind.Syntax, queries ...string) context.Context {
+	if !ReadsInOnce(ctx, syntax, queries...) {
+		return ctx
+	}
+	outside := *From(ctx).outsideOnce
+	outside.IfBegun = true
+	return With(ctx, outside)
 }
 
 // CheckOnce is called before the context's transaction is used. It refuses that after InOnce.
