@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
@@ -47,12 +48,12 @@ type runner interface {
 	CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error)
 }
 
-// target returns a *sharedTx, or the real pool.
-func (p *Pool) target(ctx context.Context) (runner, error) {
+// target returns a *sharedTx, or the real pool. queries are the texts that will run on it, if they are known.
+func (p *Pool) target(ctx context.Context, queries ...string) (runner, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
-	scope, found, err := txsession.FromContext(ctx, p.d.joinable)
+	scope, found, err := txsession.FromContext(ctxtx.AllowReads(ctx, sqlkind.Postgres, queries...), p.d.joinable)
 	if !found {
 		return p.d.pool, nil
 	}
@@ -61,7 +62,7 @@ func (p *Pool) target(ctx context.Context) (runner, error) {
 
 // Exec is like that of pgxpool.Pool.
 func (p *Pool) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
-	on, err := p.target(ctx)
+	on, err := p.target(ctx, query)
 	if err != nil {
 		return pgconn.CommandTag{}, err
 	}
@@ -70,7 +71,7 @@ func (p *Pool) Exec(ctx context.Context, query string, args ...any) (pgconn.Comm
 
 // Query is like that of pgxpool.Pool.
 func (p *Pool) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
-	on, err := p.target(ctx)
+	on, err := p.target(ctx, query)
 	if err != nil {
 		return failedResults(err).Query()
 	}
@@ -79,7 +80,7 @@ func (p *Pool) Query(ctx context.Context, query string, args ...any) (pgx.Rows, 
 
 // QueryRow is like that of pgxpool.Pool.
 func (p *Pool) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
-	on, err := p.target(ctx)
+	on, err := p.target(ctx, query)
 	if err != nil {
 		return failedResults(err).QueryRow()
 	}
@@ -88,7 +89,11 @@ func (p *Pool) QueryRow(ctx context.Context, query string, args ...any) pgx.Row 
 
 // SendBatch is like that of pgxpool.Pool.
 func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	on, err := p.target(ctx)
+	queries := make([]string, b.Len())
+	for i, queued := range b.QueuedQueries {
+		queries[i] = queued.SQL
+	}
+	on, err := p.target(ctx, queries...)
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"hash/maphash"
 
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
@@ -44,6 +45,8 @@ type Backend struct {
 	// Pool supports DB.Conn if it is a *sql.DB or a Reserver.
 	Pool  Runner
 	Begin func(ctx context.Context, opts *sql.TxOptions) (Tx, error)
+	// Syntax is that of the database.
+	Syntax sqlkind.Syntax
 	// Bind is that of txsession.FromContext.
 	Bind func(tx any) (txsession.Scope, error)
 	// Scanner returns how the real driver scans a column, for the buffered rows of a transaction from Bind. It

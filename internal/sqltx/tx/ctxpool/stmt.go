@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
@@ -22,6 +23,9 @@ type stmt struct {
 // has accepted the text before.
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	s := &stmt{conn: c, query: query, tx: c.tx}
+	if ctxtx.ReadsInOnce(ctx, c.backend.Syntax, query) { // on SQLite, preparing would wait for the tracker's transaction
+		return s, nil
+	}
 	prepare := func(ctx context.Context, on Runner) error {
 		prepared, err := on.PrepareContext(ctx, query)
 		switch {

@@ -140,6 +140,8 @@ func FromContext(ctx context.Context, bind func(tx any) (Scope, error)) (scope S
 		scope, err = bind(tx)
 	}
 	switch {
+	case errors.Is(err, ctxtx.ErrNotBegun):
+		return scope, false, nil
 	case errors.Is(err, storage.ErrTxDone):
 		err = fmt.Errorf("gocap: %w; %s", err, ctxtx.Remedy)
 	case errors.As(err, new(*storage.TxTypeError)):
