@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/transport"
 )
@@ -56,7 +57,8 @@ type Config struct {
 	// Lease is how long the in-flight messages of a crashed receiver stay claimed. Receive
 	// fails if it cannot renew the lease. At least 1 s. Defaults to 10 s.
 	Lease time.Duration
-	// RequestTimeout bounds each statement. Defaults to 10 s.
+	// RequestTimeout bounds each statement, and the time for which the server keeps the locks of a
+	// vanished client. Defaults to 10 s.
 	RequestTimeout time.Duration
 	// MaxMessageBytes is the largest body, at most 256 MiB. On MySQL and MariaDB,
 	// max_allowed_packet also applies. Defaults to 16 MiB.
@@ -151,7 +153,7 @@ func (c Config) pool() *sql.DB {
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(c.MaxConns)
 	db.SetMaxIdleConns(c.MaxConns)
-	db.SetConnMaxIdleTime(5 * time.Minute)
+	db.SetConnMaxIdleTime(conncheck.MaxIdleTime)
 	return db
 }
 

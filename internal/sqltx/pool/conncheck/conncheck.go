@@ -12,6 +12,10 @@ import (
 	"time"
 )
 
+// MaxIdleTime is when the pools that gocap opens close an idle connection. It is short, because services share the
+// server's connections, and longer than the periods of an idle bus, which would otherwise keep reconnecting.
+const MaxIdleTime = 12 * time.Second
+
 const (
 	// defaultAfter is how long a connection may be idle before it is checked. Checking more often
 	// would add a statement to most polls of an idle bus, which polls once per PollInterval.
