@@ -12,7 +12,16 @@ import (
 // connection stays open, and its transaction keeps its locks.
 func TestPostgreSQLReleasesTheLocksOfAFrozenClient(t *testing.T) {
 	t.Parallel()
-	k := postgres()
+	testFrozenClient(t, postgres())
+}
+
+func TestMariaDBReleasesTheLocksOfAFrozenClient(t *testing.T) {
+	t.Parallel()
+	testFrozenClient(t, mariaDB())
+}
+
+func testFrozenClient(t *testing.T, k kind) {
+	t.Helper()
 	direct := k.newDatabase(t)
 	hole, dsn := throughHole(t, direct)
 	healthy := open(t, sqlqueue.Config{DSN: direct})

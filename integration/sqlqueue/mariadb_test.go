@@ -195,5 +195,6 @@ func TestDocumentedPrivilegesCreateTheTables(t *testing.T) {
 
 func TestOnMySQL(t *testing.T) {
 	t.Parallel()
-	testenv.RerunOnMySQL(t, "TestConformance/mariadb/own_pool", "TestDocumentedPrivilegesCreateTheTables", "TestUnprivilegedMariaDBUserUsesExistingTables")
+	testenv.RerunOnMySQL(t, "TestConformance/mariadb/own_pool", "TestDocumentedPrivilegesCreateTheTables", "TestUnprivilegedMariaDBUserUsesExistingTables",
+		"TestMariaDBReleasesTheLocksOfAFrozenClient")
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func (s *Store) beginTx(ctx context.Context) (dialect.Tx, error) {
-	if tx, err := s.beginKept(ctx); tx != nil || err != nil {
+	if tx, err := s.beginOnLoan(ctx); tx != nil || err != nil {
 		return tx, err
 	}
 	return s.beginWith(ctx, s.d.TxOptions())

@@ -216,10 +216,11 @@ func (c *core) change(ctx context.Context, f func(exec executing) error) error {
 func (c *core) inTx(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
 	defer cancel()
-	tx, err := c.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	tx, ended, err := c.dialect.beginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return err
 	}
+	defer ended()
 	if limit := c.dialect.limitIdleTime(); limit != "" {
 		_, err = tx.ExecContext(ctx, limit, c.cfg.Driver.Args(nil)...)
 	}

@@ -20,8 +20,10 @@ type dialect interface {
 	maxBytes() int
 	// limitIdleTime returns a statement that has the server end the transaction if its
 	// client is silent for RequestTimeout, so that a frozen process keeps no locks. It is
-	// empty if the database has no such setting for one transaction.
+	// empty if beginTx sets that limit.
 	limitIdleTime() string
+	// beginTx begins a transaction. The caller calls ended after its commit or rollback.
+	beginTx(ctx context.Context, opts *sql.TxOptions) (tx *sql.Tx, ended func(), err error)
 	// insert reports false if the bindings are of another generation: nothing is
 	// stored then.
 	insert(ctx context.Context, in *insertion) (bool, error)

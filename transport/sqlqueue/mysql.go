@@ -11,6 +11,7 @@ import (
 
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqlidle"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -34,6 +35,10 @@ const strictInsert = "/*M! SET STATEMENT sql_mode = 'STRICT_ALL_TABLES' FOR */ I
 func (m *mysql) maxBytes() int { return int(min(maxBytes, m.packet.Load()/4)) }
 
 func (*mysql) limitIdleTime() string { return "" }
+
+func (m *mysql) beginTx(ctx context.Context, opts *sql.TxOptions) (tx *sql.Tx, ended func(), err error) {
+	return mysqlidle.Begin(ctx, m.db, opts, m.cfg.RequestTimeout)
+}
 
 func (*mysql) bind(text string, args []any) (string, []any) {
 	given := make([]any, len(args))

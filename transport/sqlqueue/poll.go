@@ -53,6 +53,7 @@ type poller struct {
 	rows    int                      // read from the result
 	bytes   int64                    // of their headers and bodies
 	failure error                    // of the commit: the Subscriber only logs it
+	txEnded func()                   // see dialect.beginTx; nil unless the poll has begun a transaction
 	failed  int                      // polls in a row
 
 	last     int64     // highest seq of the latest poll that found something
@@ -85,10 +86,11 @@ type beginner struct {
 
 // BeginTx also does what comes before the last statement.
 func (b beginner) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error) {
-	tx, err := b.DB.BeginTx(ctx, opts)
+	tx, ended, err := b.poller.r.dialect.beginTx(ctx, opts)
 	if err != nil {
 		return nil, err
 	}
+	b.poller.txEnded = ended
 	if err := b.poller.r.dialect.begin(ctx, tx, b.poller); err != nil {
 		return nil, errors.Join(err, tx.Rollback())
 	}
@@ -175,6 +177,10 @@ func (l *poller) adaptPollBytes(truncated bool) {
 // poll is due. A failure before the commit is retried a few times. A truncated result or
 // a failed commit ends the receiver, which releases all its claims.
 func (l *poller) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.Duration {
+	if l.txEnded != nil {
+		l.txEnded()
+		l.txEnded = nil
+	}
 	l.end()
 	taken, fatal := l.taken, l.failure
 	if err == nil {

@@ -21,7 +21,8 @@ import (
 //     with the character sets big5, cp932, gb18030, gbk and sjis;
 //   - timeout=5s, for connecting;
 //   - maxAllowedPacket=0: use the server's limit;
-//   - wait_timeout=900: the server frees the locks of a vanished client.
+//   - wait_timeout=900: the server ends the sessions of a vanished client. During a
+//     transaction, the queue lowers that to Config.RequestTimeout.
 //
 // Set them on your own pool (Config.DB) too. Also set readTimeout, which bounds COMMIT,
 // and rejectReadOnly=true, which drops connections to a demoted primary.

@@ -46,7 +46,9 @@ func New(cfg dialect.Settings) dialect.Dialect {
 func (d *mysql) Name() string { return "mysql" }
 
 func (d *mysql) Capabilities() dialect.Capabilities {
-	return dialect.Capabilities{Autocommit: true, CommitIgnoresContext: true, ForcesIndexes: true, LocksGaps: true, MayLoseCommits: true}
+	return dialect.Capabilities{
+		Autocommit: true, CommitIgnoresContext: true, ForcesIndexes: true, LocksGaps: true, MayLoseCommits: true, IdleLimitPerSession: true,
+	}
 }
 
 func (d *mysql) table(b storage.Box) string {
