@@ -7,6 +7,7 @@ import (
 
 	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // inFlight holds a receiver's deliveries by seq, and their unflushed acks and nacks.
@@ -16,6 +17,7 @@ type inFlight struct {
 
 	mu     sync.Mutex
 	open   map[int64]*delivery // without an answer
+	bytes  int                 // of the open deliveries
 	acks   []ack
 	nacks  []nack
 	closed bool
@@ -42,6 +44,7 @@ type delivery struct {
 	// groups are those that the message was for, if a dialect asks for them.
 	groups []int64
 
+	bytes    int  // of msg as it was received
 	answered bool // guarded by inFlight.mu
 }
 
@@ -67,6 +70,7 @@ func (h *inFlight) answer(d *delivery, note func(*inFlight)) error {
 	}
 	d.answered = true
 	delete(h.open, d.seq)
+	h.bytes -= d.bytes
 	note(h)
 	notify.Signal(h.flush)
 	notify.Signal(h.freed)
@@ -78,15 +82,18 @@ func (h *inFlight) add(batch []*delivery) {
 	defer h.mu.Unlock()
 	for _, d := range batch {
 		h.open[d.seq] = d
+		d.bytes = broker.MessageBytes(d.msg)
+		h.bytes += d.bytes
 	}
 }
 
 // free returns the free slots of a window. It is zero while more than a window of
-// outcomes is unflushed, so that a fast consumer cannot outrun the database.
+// outcomes is unflushed, so that a fast consumer cannot outrun the database. It is
+// also zero while the open deliveries fill broker.WindowBytes.
 func (h *inFlight) free(window int) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.acks)+len(h.nacks) > window {
+	if len(h.acks)+len(h.nacks) > window || h.bytes >= broker.WindowBytes {
 		return 0
 	}
 	return window - len(h.open)

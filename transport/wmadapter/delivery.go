@@ -26,6 +26,7 @@ const minAcking = 100
 type item struct {
 	r     *receiver
 	topic string
+	bytes int // reserved in the window
 
 	wm     *message.Message // the last that came of it
 	ignore func() bool      // that its context ends; false: it has
@@ -148,6 +149,8 @@ func (d *delivery) Ack() error {
 			delete(it.r.held, key)
 		}
 		<-it.r.window
+		it.r.bytes -= it.bytes
+		notify.Signal(it.r.freed)
 		if !it.lost() {
 			it.ack()
 			return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // Receive opens a subscriber and delivers the source's topics. It returns
@@ -69,7 +70,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	defer lose(nil)
 	r := &receiver{
 		t: t, topics: src.Topics, sub: sub, lose: lose,
-		window: make(chan struct{}, src.Window), arrived: make(chan struct{}, 1),
+		window: make(chan struct{}, src.Window), arrived: make(chan struct{}, 1), freed: make(chan struct{}, 1),
 		ending: make(chan struct{}), over: make(chan struct{}), settled: make(chan struct{}, 1),
 		held: map[string]*item{}, pendingAcks: map[string]struct{}{},
 	}
@@ -121,6 +122,7 @@ type receiver struct {
 	lose    context.CancelCauseFunc
 	window  chan struct{} // a token for each message that is not answered
 	arrived chan struct{} // has a token when there is something in queued
+	freed   chan struct{} // has a token when bytes may be below broker.WindowBytes
 	ending  chan struct{} // closed when nothing more is taken
 	over    chan struct{} // closed when the subscriptions have had their time to end
 	settled chan struct{} // has a token when no ack is under way any more
@@ -131,6 +133,7 @@ type receiver struct {
 	queued      []*item
 	held        map[string]*item    // not acked, by item.key
 	pendingAcks map[string]struct{} // acked after the subscriber had reclaimed them
+	bytes       int                 // of the bodies that are not acked
 	acking      int                 // acks that the subscriber has not dealt with
 	closed      bool
 }
@@ -201,13 +204,32 @@ func (r *receiver) admit(topic string, wm *message.Message) {
 	case <-r.ending:
 		return
 	}
-	it := &item{r: r, topic: topic}
+	it := &item{r: r, topic: topic, bytes: len(wm.Payload)}
+	for !r.reserve(it.bytes) {
+		select {
+		case <-r.freed:
+		case <-r.ending:
+			return
+		}
+	}
 	r.mu.Lock()
 	it.came(wm)
 	r.held[it.key()] = it
 	r.queued = append(r.queued, it)
 	r.mu.Unlock()
 	notify.Signal(r.arrived)
+}
+
+// reserve adds a body to the window, unless that is full in bytes.
+func (r *receiver) reserve(bytes int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.bytes >= broker.WindowBytes {
+		return false
+	}
+	r.bytes += bytes
+	notify.Signal(r.freed) // another subscription may wait too
+	return true
 }
 
 // checkInterval is how often an idle receiver checks the broker.

@@ -61,6 +61,9 @@ func HeaderBytes(headers map[string]string, overhead int) int {
 	return wire.Size(headers) + overhead*len(headers)
 }
 
+// MessageBytes returns how much of WindowBytes a received message takes.
+func MessageBytes(m *transport.Message) int { return len(m.Body) + wire.Size(m.Headers) }
+
 // CheckSource returns an error for a source that none of these transports can serve.
 func CheckSource(src transport.Source) error {
 	if src.Group == "" || len(src.Topics) == 0 {

@@ -18,7 +18,8 @@ const StopTimeout = 2 * time.Second
 // window, batches acknowledgements and redelivers nacked messages. An error from any of
 // its functions ends it.
 type Receiver[R any] struct {
-	// Fetch waits for about limit records. It may return none.
+	// Fetch waits for about limit records. It may return none. It must bound their bytes itself,
+	// because one call can exceed WindowBytes by what it returns.
 	Fetch func(ctx context.Context, limit int) ([]R, error)
 	// Decode returns a message that shares no memory with the record.
 	Decode func(R) *transport.Message
@@ -123,7 +124,8 @@ func (r Receiver[R]) drain(ctx context.Context, closed *window[R], src transport
 func (r Receiver[R]) entries(records []R) []*entry[R] {
 	entries := make([]*entry[R], len(records))
 	for i, record := range records {
-		entries[i] = &entry[R]{record: record, message: r.Decode(record)}
+		m := r.Decode(record)
+		entries[i] = &entry[R]{record: record, message: m, bytes: MessageBytes(m)}
 	}
 	return entries
 }

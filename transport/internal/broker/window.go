@@ -10,12 +10,16 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
+// WindowBytes is the size of the unanswered messages at which a receiver stops fetching.
+const WindowBytes = 32 << 20
+
 var errEnded = errors.New("the receiver has ended; the message will be delivered again")
 
 // entry is a record that was fetched and is not acknowledged yet.
 type entry[R any] struct {
 	record  R
 	message *transport.Message // for the first delivery
+	bytes   int                // of the message
 	retry   *time.Timer
 
 	// With cumulative acknowledgements, the entries of a log form a list. The records after
@@ -35,6 +39,7 @@ type window[R any] struct {
 	newest    map[string]*entry[R] // by log
 	queue     []*entry[R]
 	delivered int // neither acked nor nacked
+	bytes     int // of the queued and the delivered entries
 	acks      []R // not confirmed by the broker yet
 	closed    bool
 }
@@ -50,6 +55,9 @@ func newWindow[R any](size int, log func(R) string) *window[R] {
 func (w *window[R]) capacity() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.bytes >= WindowBytes {
+		return 0
+	}
 	return w.size - w.delivered - len(w.queue) - max(0, len(w.acks)-w.size)
 }
 
@@ -80,10 +88,16 @@ func (w *window[R]) add(entries []*entry[R], unwanted func(*entry[R]) bool) {
 		if unwanted(e) {
 			w.acknowledge(e)
 		} else {
-			w.queue = append(w.queue, e)
+			w.enqueue(e)
 		}
 	}
 	notify.Signal(w.deliverable)
+}
+
+// enqueue makes an entry deliverable. The caller holds mu.
+func (w *window[R]) enqueue(e *entry[R]) {
+	w.queue = append(w.queue, e)
+	w.bytes += e.bytes
 }
 
 // take returns the queued deliveries that fit into the window.
@@ -187,7 +201,7 @@ func (d *delivery[R]) Nack(after time.Duration) error {
 		e.retry = time.AfterFunc(after, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.queue = append(w.queue, e)
+			w.enqueue(e)
 			notify.Signal(w.deliverable)
 		})
 	})
@@ -205,6 +219,7 @@ func (d *delivery[R]) finish(outcome func(*entry[R])) error {
 	}
 	d.finished = true
 	w.delivered--
+	w.bytes -= d.entry.bytes
 	outcome(d.entry)
 	notify.Signal(w.fetchable)
 	notify.Signal(w.deliverable)
