@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// MaxIdleTime is when the pools that gocap opens close an idle connection. It is short, because services share the
-// server's connections, and longer than the periods of an idle bus, which would otherwise keep reconnecting.
+// MaxIdleTime is when the pools that gocap opens close an idle connection, as is postgres.DefaultConnMaxIdleTime. It is
+// short, because services share the server's connections, but long enough for the regular polls of a bus to keep theirs.
 const MaxIdleTime = 12 * time.Second
 
 const (
