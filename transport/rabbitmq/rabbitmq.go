@@ -31,7 +31,7 @@
 // This package declares queues without that limit. On existing queues that may have
 // one, it republishes a message instead of requeueing it repeatedly. An ordered group
 // cannot do that, so Audit reports its repeatedly interrupted deliveries, and Receive
-// fails once one has been interrupted more than 15 times; see Config.NoDeliveryLimit.
+// fails before the default limit would drop one; see Config.NoDeliveryLimit.
 //
 // # Broker retry
 //
