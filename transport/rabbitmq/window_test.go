@@ -2,11 +2,13 @@ package rabbitmq_test
 
 import (
 	"context"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
@@ -121,4 +123,34 @@ func TestLargeBodiesMakeTheWindowSmaller(t *testing.T) {
 			testwait.Eventually(t, "all small ones come", func() bool { h.ack(t); _, got, _ := h.counts(); return got == large+small })
 		})
 	}
+}
+
+// The broker sends the whole first window, although the receiver closes after a few messages.
+func TestResizingKeepsNoBacklogInMemory(t *testing.T) { //nolint:paralleltest // it counts the memory of the process
+	testenv.Full(t)
+	const backlog, size = 300, 1 << 20
+	tr := open(t, rabbitmq.Config{WindowBytes: 4 * size})
+	src := transport.Source{Group: newName(), Topics: []string{"t"}, Window: backlog, Ordered: true}
+	must(t, tr.Declare(t.Context(), src))
+	for range backlog {
+		stored(t, tr.Send(t.Context(), []*transport.Message{message("t", strings.Repeat("x", size))}))
+	}
+	before := liveHeap()
+	peak := before
+	h := hold(t, tr, src)
+	testwait.Eventually(t, "the smaller window is full", func() bool {
+		peak = max(peak, liveHeap())
+		held, _, ends := h.counts()
+		return held == 4 && ends > 0
+	})
+	if grown := peak - before; grown > backlog*size/2 {
+		t.Errorf("the heap has grown by %d MiB", grown>>20)
+	}
+}
+
+func liveHeap() uint64 {
+	runtime.GC()
+	var s runtime.MemStats
+	runtime.ReadMemStats(&s)
+	return s.HeapAlloc
 }
