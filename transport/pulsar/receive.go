@@ -20,6 +20,8 @@ const (
 	never = 100 * 365 * 24 * time.Hour
 	// subscribeTimeout allows for answers that wait behind prefetched messages.
 	subscribeTimeout = 3 * broker.Timeout
+	// maxFetchBytes is the size at which a fetch takes no more prefetched messages.
+	maxFetchBytes = 8 << 20
 )
 
 // receiver is one call of Receive. It has a client of its own, so that its prefetched messages delay
@@ -143,8 +145,10 @@ func (r *receiver) fetch(ctx context.Context, limit int) (batch []pulsargo.Consu
 		batch = append(batch, m)
 	case <-ctx.Done():
 	}
-	for len(batch) < limit && len(r.messages) > 0 {
-		batch = append(batch, <-r.messages)
+	for bytes := 0; len(batch) < limit && bytes < maxFetchBytes && len(r.messages) > 0; {
+		m := <-r.messages
+		batch = append(batch, m)
+		bytes += len(m.Payload())
 	}
 	return batch, context.Cause(ctx) // nothing counts that came after a disconnection
 }
