@@ -13,12 +13,8 @@ func TenantConcurrency(n int) Option {
 }
 
 func (c *routeBuilder) checkTenants(s Subscription) error {
-	switch {
-	case s.tenantConcurrency == 0:
-	case c.TenantHeader == "":
+	if s.tenantConcurrency != 0 && c.TenantHeader == "" {
 		return fmt.Errorf("subscription %s: TenantConcurrency needs Options.TenantHeader", s)
-	case c.Locked:
-		return fmt.Errorf("subscription %s: TenantConcurrency needs a backlog that all instances share; remove Options.UseStorageLock", s)
 	}
 	return nil
 }

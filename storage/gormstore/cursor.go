@@ -2,6 +2,7 @@ package gormstore
 
 import (
 	"context"
+	"slices"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -10,7 +11,7 @@ import (
 
 // fromCursors finds candidates after each queue's cursor, and from the start if it has
 // none or is exhausted.
-func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]takeover.Candidate, error) {
+func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.Query, locks takeover.Locks, some bool) ([]takeover.Candidate, error) {
 	given := q.Lanes
 	marked, on, rest := m.cursors.Follow(given)
 	var found []takeover.Candidate
@@ -36,6 +37,9 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	if err != nil {
 		return nil, err
 	}
+	pairs = slices.DeleteFunc(pairs, func(p dialect.QueueOwner) bool {
+		return !locks.Allow(given[p.Lane].Group, given[p.Lane].Subscriber, p.Owner)
+	})
 	if some {
 		for _, p := range pairs {
 			found = append(found, takeover.Candidate{QueueOwner: p})

@@ -56,14 +56,15 @@ func (m *member) findAndTake(ctx context.Context, q storage.Query) ([]*storage.R
 			return nil, m.failed("take over rows of", err)
 		}
 	}
+	var locks takeover.Locks
 	if q.Locked = q.Locked && len(q.IDs) == 0; q.Locked {
-		var err error
-		if q.Lanes, err = m.hold(ctx, q.Lanes); err != nil || len(q.Lanes) == 0 {
+		held, err := m.hold(ctx, q.Lanes)
+		if q, locks = takeover.Holding(q, held); err != nil || len(q.Lanes) == 0 {
 			return nil, m.failedIf("take over rows of", err)
 		}
 	}
 	m.watchSequence(ctx)
-	found, expired, err := m.preview(ctx, q)
+	found, expired, err := m.preview(ctx, q, locks)
 	if err != nil || len(found) == 0 && !expired {
 		return nil, m.failedIf("take over rows of", err)
 	}
@@ -97,7 +98,7 @@ func (m *member) failedIf(what string, err error) error {
 
 // preview ends the instances whose leases have expired. If there are none, it reads
 // candidates, which are complete only for a query by id.
-func (m *member) preview(ctx context.Context, q storage.Query) (found []takeover.Candidate, expired bool, err error) {
+func (m *member) preview(ctx context.Context, q storage.Query, locks takeover.Locks) (found []takeover.Candidate, expired bool, err error) {
 	err = m.s.retryNested(ctx, func(ctx context.Context) error {
 		dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
 		if err != nil {
@@ -107,7 +108,7 @@ func (m *member) preview(ctx context.Context, q storage.Query) (found []takeover
 			expired = true
 			return m.s.declareDead(ctx, dead)
 		}
-		found, err = m.candidates(ctx, m.s.reads, q, true)
+		found, err = m.candidates(ctx, m.s.reads, q, locks, true)
 		return err
 	})
 	return found, expired, err
@@ -117,19 +118,20 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 	if _, err := m.s.d.WriteLock().Affected(ctx, tx); err != nil {
 		return nil, err
 	}
+	var locks takeover.Locks
 	if q.Locked {
 		names := make([]string, len(q.Lanes))
 		for i, l := range q.Lanes {
 			names[i] = m.lockName(l)
 		}
 		left, err := m.locks(ctx, tx, names)
-		if q.Lanes = m.held(q.Lanes, left); err != nil || len(q.Lanes) == 0 {
+		if q, locks = takeover.Holding(q, m.held(q.Lanes, left)); err != nil || len(q.Lanes) == 0 {
 			return nil, err
 		}
 	}
 	r := dialect.Reader{Next: -1}
 	for range takeover.Rounds {
-		found, err := m.candidates(ctx, tx, q, false)
+		found, err := m.candidates(ctx, tx, q, locks, false)
 		if err != nil {
 			return nil, err
 		}
@@ -166,7 +168,7 @@ func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader
 
 // candidates finds rows without a live owner, up to the query's limits. With some, it
 // may stop at the first.
-func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]takeover.Candidate, error) {
+func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Query, locks takeover.Locks, some bool) ([]takeover.Candidate, error) {
 	var found []takeover.Candidate
 	if len(q.IDs) > 0 {
 		err := dialect.Batches(unique(q.IDs), dialect.MaxRows, func(part []storage.ID) error {
@@ -178,7 +180,7 @@ func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Q
 		return nil, nil
 	}
 	if q.Stale == 0 {
-		return m.fromCursors(ctx, db, q, some)
+		return m.fromCursors(ctx, db, q, locks, some)
 	}
 	pairs, err := m.findOrphans(ctx, db, q)
 	if err != nil {

@@ -149,6 +149,10 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 	}
 	for _, queue := range q.Lanes {
 		if q.Locked && !m.lock(queue, l.now) {
+			unowned := m.t.queues[queueKey{m.in.Version, queue.Group, queue.Subscriber}][0]
+			if unowned != nil && q.Stale == 0 {
+				l.queue([]*order{unowned}, s.from(queue.After), queue.Limit, take)
+			}
 			continue
 		}
 		before := len(l.rows)

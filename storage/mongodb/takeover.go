@@ -17,15 +17,17 @@ const staleKeys = 1000
 
 // TakeOver implements storage.Member. An idle poll only reads.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
-	return call(ctx, m.s, "take over", func(ctx context.Context) (_ []*storage.Record, err error) {
+	return call(ctx, m.s, "take over", func(ctx context.Context) ([]*storage.Record, error) {
 		if len(q.IDs) > 0 {
 			return m.takeByID(ctx, q.IDs)
 		}
 		if err := checkLanes(q); err != nil {
 			return nil, err
 		}
+		var locks takeover.Locks
 		if q.Locked {
-			if q.Lanes, err = m.hold(ctx, q.Lanes); err != nil || len(q.Lanes) == 0 {
+			held, err := m.hold(ctx, q.Lanes)
+			if q, locks = takeover.Holding(q, held); err != nil || len(q.Lanes) == 0 {
 				return nil, err
 			}
 		}
@@ -34,7 +36,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 			interrupted = &m.interruptedStale
 		}
 		wait := cmp.Or(interrupted.Swap(nil), new(lockWait))
-		taken, err := m.takeByLane(ctx, q, wait)
+		taken, err := m.takeByLane(ctx, q, locks, wait)
 		if err != nil {
 			interrupted.Store(wait)
 		}
@@ -54,7 +56,7 @@ func (m *member) takeByID(ctx context.Context, ids []storage.ID) ([]*storage.Rec
 	return m.take(ctx, r, slices.DeleteFunc(docs, func(d *message) bool { return r.lives(d.Owner) }), exists(), new(lockWait))
 }
 
-func (m *member) takeByLane(ctx context.Context, q storage.Query, wait *lockWait) ([]*storage.Record, error) {
+func (m *member) takeByLane(ctx context.Context, q storage.Query, locks takeover.Locks, wait *lockWait) ([]*storage.Record, error) {
 	heads, err := aggregate[message](ctx, m.box.Collection, indexQueue, queueHeads(m.in.Version))
 	if err != nil {
 		return nil, err
@@ -74,7 +76,9 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query, wait *lockWait
 		return nil, err
 	}
 	by := after(now, -max(q.Stale, 0))
-	orphans := slices.DeleteFunc(slices.Concat(heads, keyed), func(d *message) bool { return r.lives(d.Owner) || d.dueAt() > by || laneOf(d, q) < 0 })
+	orphans := slices.DeleteFunc(slices.Concat(heads, keyed), func(d *message) bool {
+		return r.lives(d.Owner) || d.dueAt() > by || laneOf(d, q) < 0 || !locks.Allow(d.Group, d.Subscriber, d.Owner)
+	})
 	if q.Stale > 0 {
 		if orphans, err = m.unserved(ctx, r, heads, orphans); err != nil {
 			return nil, err

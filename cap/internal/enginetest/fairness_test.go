@@ -191,13 +191,13 @@ func TestNewMessagesTakeTurnsWithABulkRetry(t *testing.T) {
 	})
 }
 
-func TestHealthNotesThatTenantsCannotTakeTurns(t *testing.T) {
+func TestTenantsCanTakeTurnsWithAndWithoutTheStorageLock(t *testing.T) {
 	t.Parallel()
 	for _, locked := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := testrig.Running(t, cap.Options{TenantHeader: "tenant", UseStorageLock: locked}, subscribe.To("t", new(tally).slowly))
 			testrig.Elapse(time.Second)
-			if notes := fmt.Sprint(r.Health(t.Context()).Notes); strings.Contains(notes, "do not take turns") != locked {
+			if notes := fmt.Sprint(r.Health(t.Context()).Notes); strings.Contains(notes, "do not take turns") {
 				t.Errorf("UseStorageLock %t: notes %s", locked, notes)
 			}
 			if limit := r.Options().MaxInboxBacklog; limit != 200_000 {

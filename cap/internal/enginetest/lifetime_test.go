@@ -65,7 +65,7 @@ func TestAnExpiredMessageIsSkippedAndBlocksNothing(t *testing.T) {
 	}
 }
 
-// A message that has waited for a worker is checked for an operator's changes, which can take seconds.
+// A message that has waited in memory is checked for an operator's changes, which can take seconds.
 func TestAMessageThatExpiresDuringASlowCheckIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -77,10 +77,7 @@ func TestAMessageThatExpiresDuringASlowCheckIsSkipped(t *testing.T) {
 			}
 			return inner.List(ctx, f, p)
 		}})
-		r = withOneWorker(t, r, cap.Options{Storage: store, UseStorageLock: true}, subscribe.To("t", func(ctx context.Context, body string) error {
-			testrig.Pause(time.Second)
-			return j.Handler(ctx, body)
-		}))
+		r = withOneWorker(t, r, cap.Options{Storage: store}, subscribe.ToBatch("t", j.Batches, subscribe.Batch(10, time.Second)))
 		testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "first"))
 		testrig.Elapse(100 * time.Millisecond)
 		testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "late", cap.WithLifetime(1500*time.Millisecond)))

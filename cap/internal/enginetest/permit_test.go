@@ -60,13 +60,15 @@ func TestMessageThatWaitsForAWorkerIsNotBlamedForCrashes(t *testing.T) {
 		_, kill := killable(t, r, cap.Options{}, subscribe.To("t", hang))
 		testrig.Elapse(2 * time.Second)
 		kill()
-		// With the lock, an instance takes over a message although it has no worker for it.
-		bus, kill := killable(t, r, cap.Options{Concurrency: 1, UseStorageLock: true}, subscribe.To("t", hang), subscribe.To("busy", hang))
+		bus, kill := killable(t, r, cap.Options{Concurrency: 1}, subscribe.To("t", hang), subscribe.To("busy", hang))
 		testrig.PublishNumbers(t, bus, "busy", 1, 0)
 		testrig.Elapse(40 * time.Second)
 		kill()
-		if n := r.Store.Records(storage.Inbox)[0].Takeovers; n != 1 {
-			t.Errorf("%d crashes count against the message, want only the first", n)
+		_, kill = killable(t, r, cap.Options{}, subscribe.To("t", hang))
+		testrig.Elapse(40 * time.Second)
+		kill()
+		if n := r.Store.Records(storage.Inbox)[0].Takeovers; n != 2 {
+			t.Errorf("%d crashes count against the message, want only the two in which it ran", n)
 		}
 	})
 }

@@ -20,7 +20,9 @@ const (
 // drawLongJobs lets long handlers occupy all workers of instance 0, or of all instances if Concurrency has its
 // default. Quick messages of their group follow.
 func (sc *scenario) drawLongJobs(d dice) {
-	sc.longJobs, sc.maxInboxBacklog, sc.maxInFlightBytes, sc.storageLock = true, 0, 0, false
+	sc.longJobs = true
+	sc.maxInboxBacklog = 0
+	sc.maxInFlightBytes = 0
 	if d.percent(60) {
 		sc.workers = 0
 	}

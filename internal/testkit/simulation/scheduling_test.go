@@ -21,7 +21,7 @@ func (sc *scenario) schedulingDraws(d dice) []optionDraw {
 			return subscribe.CircuitBreaker(cfg), fmt.Sprint(cfg.Window, ", the partner is down from ", s.partnerOutage.start, " to ", s.partnerOutage.end)
 		}},
 		{"TenantConcurrency", 40, func(s *subscription) (subscribe.Option, string) {
-			if !sc.tenantHeader || sc.storageLock {
+			if !sc.tenantHeader {
 				return nil, ""
 			}
 			s.tenantConcurrency = oneOf(d, 1, 2)
