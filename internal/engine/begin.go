@@ -24,7 +24,12 @@ func (e *Executor) Begin(ctx context.Context, rs ...*Row) (refused []*Row) {
 		refused = e.withdrawn(ctx, rs)
 	}
 	if len(refused) == 0 && slices.ContainsFunc(rs, (*Row).recovered) && !ended() {
-		refused = e.claimRecovered(ctx, e.gate.markClaimed(rs))
+		marked := e.gate.markClaimed(rs)
+		refused = e.claimRecovered(ctx, marked)
+		if e.Draining() { // Drain may have come before the write
+			e.gate.markClaimed(marked)
+			e.gate.release()
+		}
 	}
 	if ended() {
 		return rs

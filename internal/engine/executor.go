@@ -164,8 +164,7 @@ func NewExecutor(cfg Config) *Executor {
 func (e *Executor) AddKeyListener(k Keyed) { e.keys = append(e.keys, k) }
 
 // Run returns after Close, once all outcomes are stored. Claims and callbacks use the
-// context work; outcomes are stored until last ends. When work ends, open claims are
-// released, so a shutdown never counts as a crash.
+// context work; outcomes are stored until last ends.
 func (e *Executor) Run(work, last context.Context) {
 	var loops, all sync.WaitGroup
 	loops.Go(func() { e.gate.run(work) })
@@ -186,12 +185,14 @@ func (e *Executor) Run(work, last context.Context) {
 // once, after Drain.
 func (e *Executor) Close() { close(e.closing) }
 
-// Drain releases the waiting rows unchanged. No row starts after it returns.
+// Drain releases the waiting rows unchanged. No row starts after it returns. It also undoes the claims
+// of the running rows, so that a kill during the stop does not count as their crash.
 func (e *Executor) Drain() {
 	e.mu.Lock()
 	e.draining = true
 	e.mu.Unlock()
 	e.gate.drop()
+	e.gate.release()
 	e.callbacks.drop()
 }
 

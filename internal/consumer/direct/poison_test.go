@@ -17,6 +17,11 @@ import (
 // mortal starts a consumer whose changes to the crash log fail while down is set.
 func mortal(t *testing.T, b *retryBroker, store *memstore.Store, down *atomic.Bool, handle func(context.Context, string) error) (stop func()) {
 	t.Helper()
+	return newMortal(t, b, store, down, handle).StartUntil()
+}
+
+func newMortal(t *testing.T, b *retryBroker, store *memstore.Store, down *atomic.Bool, handle func(context.Context, string) error) *testrig.Rig {
+	t.Helper()
 	return testrig.New(t, testrig.Shared{Store: store}, func(cfg *testrig.Config) {
 		cfg.Transport = b
 		cfg.Storage = faultstore.Wrap(store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
@@ -25,7 +30,7 @@ func mortal(t *testing.T, b *retryBroker, store *memstore.Store, down *atomic.Bo
 			}
 			return nil
 		}})
-	}, subscribe.To("t", handle, quick())).StartUntil()
+	}, subscribe.To("t", handle, quick()))
 }
 
 func TestADeliveryThatCrashesItsProcessIsParked(t *testing.T) {
@@ -80,6 +85,26 @@ func TestRolloutsAndOutagesParkNothing(t *testing.T) {
 			b.cut()
 			testrig.Elapse(5 * time.Second)
 			down.Store(false)
+		}
+		if _, parked := b.ended(); len(parked) > 0 {
+			t.Errorf("parked: %s", parked[0].reason)
+		}
+	})
+}
+
+func TestKillDuringStopParksNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, store := newRetryBroker(), memstore.New(memstore.Config{})
+		b.send("t", "1", `""`)
+		for range 10 {
+			var dead atomic.Bool
+			pod := newMortal(t, b, store, &dead, func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() })
+			pod.Grace = 20 * time.Second
+			stop := pod.StartUntil()
+			testrig.Elapse(time.Minute)
+			time.AfterFunc(10*time.Second, func() { dead.Store(true) })
+			stop()
 		}
 		if _, parked := b.ended(); len(parked) > 0 {
 			t.Errorf("parked: %s", parked[0].reason)

@@ -28,6 +28,9 @@ var ErrStopping = errors.New("stopping")
 
 // Rig is a consumer and its pollers on the memory adapters, wired as in a bus.
 type Rig struct {
+	// Grace is how long a stop lets the handlers run. It is set before the start.
+	Grace time.Duration
+
 	Config   Config
 	Store    *memstore.Store
 	Queue    *memqueue.Queue
@@ -140,6 +143,9 @@ func (r *Rig) StartUntil() (stop func()) {
 	loops.Go(func() { r.order.Run(take) })
 	return func() {
 		endTake()
+		if r.Grace > 0 {
+			Pause(r.Grace)
+		}
 		endWork(ErrStopping)
 		loops.Wait()
 		endKeep()
