@@ -146,7 +146,7 @@ func TestNewPublicationWaitsForTheFailureCallback(t *testing.T) {
 	}{
 		"unordered": {[]subscribe.Option{subscribe.Unordered()}, []string{"bad", "other"}},
 		"ordered":   {[]subscribe.Option{subscribe.Ordered()}, []string{"bad"}},
-		"held":      {[]subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}, []string{"bad"}},
+		"held":      {[]subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}, []string{"bad", "other"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -169,6 +169,44 @@ func TestNewPublicationWaitsForTheFailureCallback(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPostponedCallbackDelaysOnlyTheJobThatIsPublishedAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, audit := testrig.NewJournal(), testrig.NewJournal()
+		var ready atomic.Bool
+		opts := cap.Options{FailedThresholdCallback: func(ctx context.Context, _ cap.FailedInfo) {
+			if ready.Load() {
+				j.Add("callback")
+			} else {
+				cap.PostponeCallback(ctx)
+			}
+		}}
+		r := testrig.Running(t, opts, subscribe.To("t", refusingBad(j)), subscribe.To("#", audit.Handler))
+		publish := func(body string) {
+			testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", body, cap.WithKey("k")))
+			testrig.Elapse(5 * time.Second)
+		}
+		publish("before")
+		requestAgain(t, r, "bad")
+		inject(r, requestAgain(t, r, "good"))
+		publish("after")
+		testrig.Elapse(2 * time.Hour)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		testrig.MustDo(t, r.Start(t.Context()))
+		j.Is(t, "before", "bad", "after")
+
+		ready.Store(true)
+		testrig.Elapse(time.Minute)
+		j.Is(t, "before", "bad", "after", "callback", "good")
+		audit.Is(t, "before", "bad", "after")
+		for _, row := range r.Store.Records(storage.Inbox) {
+			if row.Status != storage.Succeeded {
+				t.Errorf("the inbox has %+v", row)
+			}
+		}
+	})
 }
 
 func TestNewPublicationTakesThePlaceOfAHeldMessage(t *testing.T) {

@@ -93,6 +93,12 @@ func (r *Resolver) Superseded(ctx context.Context, rec *storage.Record, scopes S
 	return failed, nil
 }
 
+// Unfinished reports whether the inbox has an unfinished row for the message and subscriber of a record.
+func (r *Resolver) Unfinished(ctx context.Context, rec *storage.Record) (bool, error) {
+	known, err := r.rowOf(ctx, rec)
+	return known != nil && !known.Final, err
+}
+
 // clockTolerance is how far a publisher's clock may be behind the database's.
 const clockTolerance = 10 * time.Second
 
