@@ -7,6 +7,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/util/purge"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -31,13 +32,15 @@ func (table) Run(ctx context.Context) {
 	s := sessionOf(ctx)
 	o := s.bus.Options()
 	for {
-		bounded, cancel := context.WithTimeout(ctx, storageTimeout)
-		deleted, err := s.store.PurgeSagas(bounded, o.CollectorBatchSize)
-		cancel()
+		_, err := purge.All(ctx, o.CollectorBatchSize, func(ctx context.Context, limit int) (int, error) {
+			ctx, cancel := context.WithTimeout(ctx, storageTimeout)
+			defer cancel()
+			return s.store.PurgeSagas(ctx, limit)
+		})
 		if err != nil && ctx.Err() == nil {
 			o.Logger.LogAttrs(ctx, slog.LevelWarn, "deleting expired sagas failed; retrying", slog.Any("err", err))
 		}
-		if (err != nil || deleted < o.CollectorBatchSize) && !backoff.Sleep(ctx, o.CollectorCleaningInterval) {
+		if !backoff.Sleep(ctx, o.CollectorCleaningInterval) {
 			return
 		}
 	}

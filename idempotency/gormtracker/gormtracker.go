@@ -21,6 +21,7 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/loan"
+	"github.com/capbus/gocap/internal/util/purge"
 )
 
 // Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.
@@ -144,7 +145,7 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 }
 
 // Purge deletes keys older than Config.Retention and returns their number. It works in
-// batches of 1,000, outside the caller's transaction.
+// batches of 1,000, outside the caller's transaction, and in smaller ones after a timeout.
 func (t *Tracker) Purge(ctx context.Context) (int, error) {
 	const batch = 1000
 	if t.err != nil {
@@ -154,20 +155,18 @@ func (t *Tracker) Purge(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("gormtracker: purge: %w", err)
 	}
-	for deleted := 0; ; {
-		res, err := t.pool.ExecContext(ctxtx.Without(ctx), d.purge, t.d.age(t.cfg.Retention), batch)
+	deleted, err := purge.All(ctx, batch, func(ctx context.Context, limit int) (int, error) {
+		res, err := t.pool.ExecContext(ctxtx.Without(ctx), d.purge, t.d.age(t.cfg.Retention), limit)
 		if err != nil {
-			return deleted, fmt.Errorf("gormtracker: purge: %w", err)
+			return 0, err
 		}
 		n, err := res.RowsAffected()
-		if err != nil {
-			return deleted, fmt.Errorf("gormtracker: purge: %w", err)
-		}
-		deleted += int(n)
-		if n < batch {
-			return deleted, nil
-		}
+		return int(n), err
+	})
+	if err != nil {
+		return deleted, fmt.Errorf("gormtracker: purge: %w", err)
 	}
+	return deleted, nil
 }
 
 // Schema returns the SQL that creates the table, for external migration tools. The

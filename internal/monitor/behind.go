@@ -24,6 +24,9 @@ func (m *Monitor) catchUp() time.Duration {
 	return wait
 }
 
+// CatchUpAfterStart implements processor.Collector.CatchUp. It leaves the receivers a FallbackWindow to connect.
+func (m *Monitor) CatchUpAfterStart() time.Duration { return m.Options.FallbackWindow + m.catchUp() }
+
 // GroupsBehind implements processor.Collector.Behind. It judges this bus's groups by its own receivers, and those
 // of other programs on the same tables by their instances' descriptions.
 func (m *Monitor) GroupsBehind(ctx context.Context, c *consumer.Consumer) ([]string, error) {
