@@ -22,6 +22,7 @@ func TestMariaDBReleasesTheLocksOfAFrozenClient(t *testing.T) {
 
 func testFrozenClient(t *testing.T, k kind) {
 	t.Helper()
+	commit := k.pick(k.commit, "\x03COMMIT") // with the byte that begins a query, so that READ COMMITTED does not match
 	direct := k.newDatabase(t)
 	hole, dsn := throughHole(t, direct)
 	healthy := open(t, sqlqueue.Config{DSN: direct})
@@ -33,14 +34,14 @@ func testFrozenClient(t *testing.T, k kind) {
 
 	t.Log("a poll keeps no message of an ordered group")
 	send(t, healthy, messages("m", "a.b", 3)...)
-	silenced := hole.ForgetAt(k.commit)
+	silenced := hole.ForgetAt(commit)
 	first := receive(t, frozen, ordered)
 	testwait.Receive(t, "COMMIT", silenced)
 	first.end()
 	receive(t, healthy, ordered).ids(3)
 
 	t.Log("a declaration blocks no other")
-	silenced = hole.ForgetAt(k.commit)
+	silenced = hole.ForgetAt(commit)
 	testwait.Eventually(t, "the COMMIT is lost", func() bool {
 		_ = frozen.Declare(t.Context(), source("lost", 1))
 		select {
