@@ -48,12 +48,13 @@ func (m MetadataSQL) Find(kind string, names []string) Query {
 		`) AND (expires_at IS NULL OR expires_at > ` + m.Now() + `)`)
 }
 
-// Purge deletes expired entries.
-func (m MetadataSQL) Purge() Query {
-	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now())
+// Purge deletes at most limit expired entries. The outer condition spares one that is renewed meanwhile.
+func (m MetadataSQL) Purge(limit int) Query {
+	expired := ` FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now()
+	return m.Query(`DELETE` + expired + ` AND (kind, name) IN (SELECT kind, name` + expired + ` LIMIT ` + m.Add(limit, "bigint") + `)`)
 }
 
-// PurgeOldest is Purge for at most limit entries, in the syntax of MySQL.
+// PurgeOldest is Purge in the syntax of MySQL.
 func (m MetadataSQL) PurgeOldest(limit int) Query {
 	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now() + ` ORDER BY expires_at LIMIT ` + m.Add(limit, "bigint"))
 }
