@@ -81,10 +81,10 @@ func (s *typeScanner) Scan(value any) error {
 	return nil
 }
 
-// docs/databases.md describes this difference.
-func TestScannerGetsAnUnsignedValueWithInterpolateParams(t *testing.T) {
+func TestScannerGetsTheSameUnsignedValueWithInterpolateParams(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]string{"mariadb": "uint64", "own mariadb": "int64"} {
+	const want = "int64"
+	for _, kind := range []string{"mariadb", "own mariadb"} {
 		var got typeScanner
 		harness.Must(t, newSite(t, kind).sql.QueryRowContext(t.Context(), "SELECT CAST(? AS UNSIGNED) + 10000000000", 1).Scan(&got))
 		if got.name != want {

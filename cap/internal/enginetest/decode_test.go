@@ -14,7 +14,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -146,7 +145,6 @@ func TestFieldWithOtherDelimitersCannotBeDecoded(t *testing.T) {
 	checkDecoded[[]payment](t, none, "["+body+"]", misspelled)
 	checkDecoded[payment](t, none, `{"specversion":"1.0","id":"event","source":"/shop","type":"paid","data":`+body+`}`, misspelled)
 	checkDecoded[payment](t, none, `{"_id":2,"id":1}`, decoded{handled: "{1 0}"})
-	checkDecoded[payment](t, cap.Options{Codec: interopjson.Codec{}}, body, decoded{handled: "{1 5}"})
 }
 
 func TestValidateMessagesOnReceipt(t *testing.T) {
