@@ -16,6 +16,7 @@ import (
 // moves from an unread part of one scan to a finished scan.
 func TestListFindsRowThatChangesStateDuringScan(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	s := newStore(t)
 	m := join(t, s, storage.Inbox)
 	recs := newRecords(300) // more than the cursor's first batch

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 )
 
 func TestPollOfMoreQueuesThanAPipelineHasStages(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	pollManyQueues(t, newStore(t))
 }
 

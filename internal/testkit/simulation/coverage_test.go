@@ -14,7 +14,7 @@ import (
 func TestEverySubscriptionOptionIsDrawn(t *testing.T) {
 	t.Parallel()
 	drawn := map[string]bool{}
-	for seed := range uint64(defaultSeeds) {
+	for seed := range uint64(fullSeeds) {
 		sc := drawScenario(seed + 1)
 		if sc.fanout {
 			drawn["Broadcast"] = true // It excludes most other options, so it has a subscription of its own.

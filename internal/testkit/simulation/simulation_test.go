@@ -22,8 +22,8 @@ import (
 const (
 	// seedsVariable selects one seed, such as 17, or a range, such as 1-20000.
 	seedsVariable = "GOCAP_SIMULATION_SEEDS"
-	defaultSeeds  = 500
-	smallSeeds    = 100 // with testenv.SmallVariable
+	fullSeeds     = 500
+	smallSeeds    = 100 // outside the full tier, and with testenv.SmallVariable
 	shortSeeds    = 20
 )
 
@@ -109,8 +109,10 @@ func seedRange(t *testing.T, divisor uint64) (first, last uint64) {
 	switch {
 	case text == "" && testing.Short():
 		return 1, shortSeeds / divisor
+	case text == "" && testenv.IsFull():
+		return 1, testenv.Sized[uint64](fullSeeds, smallSeeds) / divisor
 	case text == "":
-		return 1, testenv.Sized[uint64](defaultSeeds, smallSeeds) / divisor
+		return 1, smallSeeds / divisor
 	}
 	from, to, isRange := strings.Cut(text, "-")
 	if !isRange {
