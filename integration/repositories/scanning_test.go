@@ -24,6 +24,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxstore"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 type queryer interface {
@@ -160,6 +161,9 @@ func TestScanningOfRegisteredTypes(t *testing.T) {
 					scanned(ctx, db, "ROW(1, 'calm')::pair", reflect.TypeFor[pair]()),
 					scanned(ctx, db, "ARRAY[ROW(1, 'calm')::pair]", reflect.TypeFor[[]pair]()),
 					scanned(ctx, db, "ARRAY['calm'::mood]", reflect.TypeFor[[]label]()),
+					scanned(ctx, db, "ARRAY['2020-01-02 03:04'::timestamp]", reflect.TypeFor[[]time.Time]()),
+					scanned(ctx, db, `ARRAY['paid'::"OrderStatus"]`, reflect.TypeFor[[]label]()),
+					scanned(ctx, db, `ROW(1, 'paid')::"OrderLine"`, reflect.TypeFor[pair]()),
 				}
 			})
 			if seen := strings.Join(plain, ""); strings.Count(seen, "left") != len(plain) {
@@ -180,11 +184,14 @@ func siteWithTypes(t *testing.T, kind string) *site {
 	harness.Must(t, err)
 	conn, err := pgx.ConnectConfig(t.Context(), cfg.ConnConfig)
 	harness.Must(t, err)
-	_, err = conn.Exec(t.Context(), "CREATE TYPE mood AS ENUM ('calm', 'cross'); CREATE TYPE pair AS (n integer, mood mood)")
+	_, err = conn.Exec(t.Context(), `CREATE TYPE mood AS ENUM ('calm', 'cross'); CREATE TYPE pair AS (n integer, mood mood);
+		CREATE TYPE "OrderStatus" AS ENUM ('paid'); CREATE TYPE "OrderLine" AS (n integer, status "OrderStatus")`)
 	harness.Must(t, errors.Join(err, conn.Close(t.Context())))
 	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair"})
+		types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair", `"OrderStatus"`, `"_OrderStatus"`, `"OrderLine"`})
 		conn.TypeMap().RegisterTypes(types)
+		zoned := &pgtype.TimestampCodec{ScanLocation: time.FixedZone("east", 8*60*60)} // as gorm does for a DSN with TimeZone
+		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: zoned})
 		return err
 	}
 	s := &site{T: t, kind: kind}
@@ -230,4 +237,33 @@ func TestScanningAnArrayNeedsNoSecondConnection(t *testing.T) {
 		defer plain.SetMaxOpenConns(0)
 		return s.sql.QueryRowContext(ctx, "SELECT array_agg(n) FROM items").Scan(new([]int))
 	}))
+}
+
+func TestScanningBeforeStartNeedsNoSecondConnection(t *testing.T) {
+	t.Parallel()
+	for name, run := range map[string]func(ctx context.Context, s *site, f work) error{
+		"InTx": func(ctx context.Context, s *site, f work) error {
+			bus, err := cap.New(cap.Options{Storage: s.store, Transport: memqueue.New(memqueue.Config{})})
+			harness.Must(s.T, err)
+			return bus.InTx(ctx, func(ctx context.Context, _ cap.Tx) error { return f(ctx) })
+		},
+		"BeginTx": func(ctx context.Context, s *site, f work) error {
+			tx, err := s.sql.BeginTx(ctx, nil)
+			harness.Must(s.T, err)
+			return errors.Join(f(cap.ContextWithTx(ctx, tx)), tx.Commit())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := siteWithTypes(t, "own gorm")
+			plain, err := s.store.DB().DB()
+			harness.Must(t, err)
+			plain.SetMaxOpenConns(1)
+			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+			defer cancel()
+			harness.Must(t, run(ctx, s, func(ctx context.Context) error {
+				return s.sql.QueryRowContext(ctx, "SELECT gen_random_uuid(), ARRAY[1]").Scan(new(uuid.UUID), new([]int))
+			}))
+		})
+	}
 }

@@ -47,6 +47,8 @@ type Backend struct {
 	Begin func(ctx context.Context, opts *sql.TxOptions) (Tx, error)
 	// Syntax is that of the database.
 	Syntax sqlkind.Syntax
+	// BeforeBegin, if set, runs before a transaction takes a connection from Pool.
+	BeforeBegin func(ctx context.Context) error
 	// Bind is that of txsession.FromContext.
 	Bind func(tx any) (txsession.Scope, error)
 	// Scanner returns how the real driver scans a column, for the buffered rows of a transaction from Bind. It
