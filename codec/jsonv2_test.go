@@ -113,3 +113,26 @@ func TestRepairingATimeChangesNoOtherValue(t *testing.T) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
+
+// validated is decoded through a type without its methods, as a type with defaults or checks usually is.
+type validated struct {
+	Cents int
+	Taxes map[string]int
+}
+
+func (v *validated) UnmarshalJSON(body []byte) error {
+	type plain validated
+	return jsonv1.Unmarshal(body, (*plain)(v))
+}
+
+func TestAWrongTypeInsideAnUnmarshalerNamesItsField(t *testing.T) {
+	t.Parallel()
+	wantError(t, transport.JSON.Decode([]byte(`{"Cents":"secret"}`), new(validated)), "field Cents of type int")
+	wantError(t, transport.JSON.Decode([]byte(`{"Taxes":{"secret":true}}`), new(validated)), "field Taxes of type int")
+	wantError(t, transport.JSON.Decode([]byte(`{"secret":{"cents":true}}`), new(map[string]validated)), "field *.Cents of type int")
+}
+
+func TestAnInvalidEscapeIsNotQuoted(t *testing.T) {
+	t.Parallel()
+	wantError(t, transport.JSON.Decode([]byte(`"C:\users"`), new(string)), "invalid escape sequence (byte")
+}

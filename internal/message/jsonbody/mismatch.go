@@ -26,6 +26,23 @@ func (m Mismatch) String() string {
 	return fmt.Sprintf("json: field %.200s: expected %s", m.Path, m.Expected)
 }
 
+// PathOf returns the path of an error that encoding/json has returned for the same value, or "" if it is about another.
+// Of the path inside a type that decodes itself, it keeps only a field of that type, because the rest may be data.
+func (m Mismatch) PathOf(wrong *jsonv1.UnmarshalTypeError) string {
+	t := Indirect(m.Type)
+	switch {
+	case m.Type == wrong.Type:
+		return m.Path
+	case t == nil, !DecodesItself(t):
+		return ""
+	case t.Kind() != reflect.Struct:
+		return m.Path
+	}
+	name, _, _ := strings.Cut(wrong.Field, ".")
+	f, _ := fieldNamed(Fields(t), name)
+	return strings.Trim(m.Path+"."+f.Name, ".")
+}
+
 // FindMismatch decodes a body into a new value of the type that t points to. The errors of
 // encoding/json quote map keys, and do not locate a type that decodes itself.
 func FindMismatch(body []byte, t reflect.Type) (Mismatch, bool) {
