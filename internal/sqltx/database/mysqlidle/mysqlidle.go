@@ -12,9 +12,9 @@ import (
 )
 
 // Only MariaDB runs a comment that begins with M!. Each of its further timeouts overrides wait_timeout unless it is 0,
-// which LEAST preserves.
+// which LEAST preserves. On MySQL, LEAST of an unsigned and a signed integer is a DECIMAL, which SET refuses.
 const (
-	lower = `SET @gocap_wait = @@wait_timeout, wait_timeout = LEAST(@@wait_timeout, %[1]d) /*M! ,` +
+	lower = `SET @gocap_wait = @@wait_timeout, wait_timeout = CAST(LEAST(@@wait_timeout, %[1]d) AS UNSIGNED) /*M! ,` +
 		` @gocap_idle = @@idle_transaction_timeout, idle_transaction_timeout = LEAST(@@idle_transaction_timeout, %[1]d),` +
 		` @gocap_write = @@idle_write_transaction_timeout, idle_write_transaction_timeout = LEAST(@@idle_write_transaction_timeout, %[1]d),` +
 		` @gocap_read = @@idle_readonly_transaction_timeout, idle_readonly_transaction_timeout = LEAST(@@idle_readonly_transaction_timeout, %[1]d) */`
