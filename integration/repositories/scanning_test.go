@@ -162,8 +162,6 @@ func TestScanningOfRegisteredTypes(t *testing.T) {
 					scanned(ctx, db, "ARRAY[ROW(1, 'calm')::pair]", reflect.TypeFor[[]pair]()),
 					scanned(ctx, db, "ARRAY['calm'::mood]", reflect.TypeFor[[]label]()),
 					scanned(ctx, db, "ARRAY['2020-01-02 03:04'::timestamp]", reflect.TypeFor[[]time.Time]()),
-					scanned(ctx, db, `ARRAY['paid'::"OrderStatus"]`, reflect.TypeFor[[]label]()),
-					scanned(ctx, db, `ROW(1, 'paid')::"OrderLine"`, reflect.TypeFor[pair]()),
 				}
 			})
 			if seen := strings.Join(plain, ""); strings.Count(seen, "left") != len(plain) {
@@ -184,11 +182,10 @@ func siteWithTypes(t *testing.T, kind string) *site {
 	harness.Must(t, err)
 	conn, err := pgx.ConnectConfig(t.Context(), cfg.ConnConfig)
 	harness.Must(t, err)
-	_, err = conn.Exec(t.Context(), `CREATE TYPE mood AS ENUM ('calm', 'cross'); CREATE TYPE pair AS (n integer, mood mood);
-		CREATE TYPE "OrderStatus" AS ENUM ('paid'); CREATE TYPE "OrderLine" AS (n integer, status "OrderStatus")`)
+	_, err = conn.Exec(t.Context(), "CREATE TYPE mood AS ENUM ('calm', 'cross'); CREATE TYPE pair AS (n integer, mood mood)")
 	harness.Must(t, errors.Join(err, conn.Close(t.Context())))
 	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair", `"OrderStatus"`, `"_OrderStatus"`, `"OrderLine"`})
+		types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair"})
 		conn.TypeMap().RegisterTypes(types)
 		zoned := &pgtype.TimestampCodec{ScanLocation: time.FixedZone("east", 8*60*60)} // as gorm does for a DSN with TimeZone
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: zoned})

@@ -34,11 +34,14 @@ func TestElectedReceiverOutlivesItsNode(t *testing.T) {
 		_, err := ch.QueueDeclare("q", true, false, false, false, amqp091.Table{"x-queue-type": "quorum"})
 		return err
 	})
-	note := new(memoryNote)
+	var notes sync.Map
 	src := transport.Source{Group: "q", Window: 5, Ordered: true, Elect: func(ctx context.Context, _ string, receive func(context.Context) error) error {
 		return receive(ctx)
 	}}
-	src.Handover = func(string) transport.Note { return note }
+	src.Handover = func(name string) transport.Note {
+		note, _ := notes.LoadOrStore(name, new(memoryNote))
+		return note.(transport.Note)
+	}
 	got := make(chan transport.Delivery, 100)
 	start := func() (stop func()) {
 		tr := onNode(t, nodes[0], rabbitmq.Config{Queue: rabbitmq.AsIs, Hosts: []string{nodes[2].host()}, DialTimeout: wait})

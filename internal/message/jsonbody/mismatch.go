@@ -46,11 +46,16 @@ func (m Mismatch) PathOf(wrong *jsonv1.UnmarshalTypeError) string {
 // FindMismatch decodes a body into a new value of the type that t points to. The errors of
 // encoding/json quote map keys, and do not locate a type that decodes itself.
 func FindMismatch(body []byte, t reflect.Type) (Mismatch, bool) {
-	if t == nil || t.Kind() != reflect.Pointer {
+	if !canDecodeAgain(body, t) {
 		return Mismatch{}, false
 	}
 	err := json.Unmarshal(body, reflect.New(t.Elem()).Interface(), jsonv1.DefaultOptionsV1(), jsonv1.ReportErrorsWithLegacySemantics(false))
 	return MismatchOf(err, t)
+}
+
+// canDecodeAgain is false for invalid JSON, because encoding/json/v2 would fill the value up to the error.
+func canDecodeAgain(body []byte, t reflect.Type) bool {
+	return t != nil && t.Kind() == reflect.Pointer && jsonv1.Valid(body)
 }
 
 // MismatchOf describes an error that encoding/json/v2 has returned for a target of type t.

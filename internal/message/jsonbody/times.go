@@ -17,7 +17,7 @@ var compactOffset = regexp.MustCompile(`^(".*:[\d.]+[+-]\d\d)(\d\d)"$`)
 // RepairTimes rewrites the offset +0000 as +00:00, and a space after the date as T, where the
 // type that t points to has a time.Time. It returns nil if there is nothing to rewrite.
 func RepairTimes(body []byte, t reflect.Type) (repaired []byte) {
-	if t == nil || t.Kind() != reflect.Pointer {
+	if !canDecodeAgain(body, t) {
 		return nil
 	}
 	whole := jsontext.NewDecoder(bytes.NewReader(body), jsonv1.DefaultOptionsV1())
@@ -35,7 +35,7 @@ func RepairTimes(body []byte, t reflect.Type) (repaired []byte) {
 		}
 		return err
 	})
-	_ = json.UnmarshalDecode(whole, reflect.New(t.Elem()).Interface(), json.WithUnmarshalers(repair)) // decoding reports invalid bodies
+	_ = json.UnmarshalDecode(whole, reflect.New(t.Elem()).Interface(), json.WithUnmarshalers(repair)) // the codec reports what else is wrong
 	if repaired == nil {
 		return nil
 	}

@@ -122,24 +122,11 @@ func prepare(types reflect.Value, typeName string) uint32 {
 	if oid, err := strconv.ParseUint(typeName, 10, 32); err == nil { // the connection does not know the type
 		return uint32(oid)
 	}
-	found := call(types.MethodByName("TypeForName"), reflect.ValueOf(registeredName(types, typeName)))
-	if found.IsNil() { // pgx must choose a codec by the destination
+	found := call(types.MethodByName("TypeForName"), reflect.ValueOf(strings.ToLower(typeName)))
+	if found.IsNil() { // its name has capitals, so pgx must choose a codec by the destination
 		return unknownOID
 	}
 	return unshare(types, found).Elem().FieldByName("OID").Interface().(uint32)
-}
-
-// registeredName restores the case of a type's name, which the driver reports in capitals. It reads a private
-// field, because pgx has no list of the registered types.
-func registeredName(types reflect.Value, typeName string) string {
-	if names := types.Elem().FieldByName("nameToType"); names.Kind() == reflect.Map {
-		for name := range names.Seq() {
-			if strings.EqualFold(name.String(), typeName) {
-				return name.String()
-			}
-		}
-	}
-	return strings.ToLower(typeName)
 }
 
 // unshare copies a *pgtype.Type or a part of one, and registers the copies in types. The codec of an enum writes to
