@@ -3,6 +3,7 @@ package drivers
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -35,7 +36,9 @@ func TestALockRequestThatArrivesAfterLeaveTakesNoLock(t *testing.T) {
 		m := join(t, d.store(t, pool), storage.Outbox)
 		pool.before = func() { must(t, m.Leave(t.Context())) }
 		_, err := m.TakeOver(t.Context(), storage.Query{Lanes: []storage.Lane{{Limit: 1}}, Locked: true})
-		must(t, err)
+		if !errors.Is(err, storage.ErrOwnershipLost) { // it goes on to the unowned rows, which need no lock
+			t.Errorf("a member that has left got the error %v", err)
+		}
 		s.wantRows(t, "cap_instances WHERE ended_at IS NULL", 0)
 		s.wantRows(t, "cap_lock WHERE holder <> 0", 0)
 	}, pgxDriver, libpq, goMySQL)
