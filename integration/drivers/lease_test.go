@@ -36,7 +36,7 @@ func TestALockRequestThatArrivesAfterLeaveTakesNoLock(t *testing.T) {
 		m := join(t, d.store(t, pool), storage.Outbox)
 		pool.before = func() { must(t, m.Leave(t.Context())) }
 		_, err := m.TakeOver(t.Context(), storage.Query{Lanes: []storage.Lane{{Limit: 1}}, Locked: true})
-		if !errors.Is(err, storage.ErrOwnershipLost) { // it goes on to the unowned rows, which need no lock
+		if !errors.Is(err, storage.ErrLost) { // it goes on to the unowned rows, which need no lock
 			t.Errorf("a member that has left got the error %v", err)
 		}
 		s.wantRows(t, "cap_instances WHERE ended_at IS NULL", 0)

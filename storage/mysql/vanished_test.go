@@ -51,6 +51,7 @@ func TestVanishedInstanceKeepsNoReceivedMessageLocked(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t) // the server must wait for the deadline
 	eachPool(t, func(t *testing.T, openStore func(string) *gormstore.Store) {
+		t.Helper()
 		direct := dsn(t, newDatabase(t, ""), timeouts(t)...)
 		healthy := open(t, direct)
 		must(t, healthy.Migrate(t.Context()))
@@ -81,6 +82,7 @@ func TestVanishedInstanceKeepsNoReceivedMessageLocked(t *testing.T) {
 func TestOwnTransactionsRestoreTheSessionsTimeouts(t *testing.T) {
 	t.Parallel()
 	eachPool(t, func(t *testing.T, openStore func(string) *gormstore.Store) {
+		t.Helper()
 		s := openStore(dsn(t, newDatabase(t, ""), timeouts(t)...))
 		must(t, s.Migrate(t.Context()))
 		sqltest.Pool(t, s).SetMaxOpenConns(1)
@@ -101,6 +103,7 @@ func TestOwnTransactionsRestoreTheSessionsTimeouts(t *testing.T) {
 func TestOnlyBackgroundTransactionsHaveAShortIdleLimit(t *testing.T) {
 	t.Parallel()
 	eachPool(t, func(t *testing.T, openStore func(string) *gormstore.Store) {
+		t.Helper()
 		s := openStore(dsn(t, newDatabase(t, ""), "wait_timeout=700"))
 		sqltest.Pool(t, s).SetMaxOpenConns(1)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
