@@ -277,7 +277,7 @@ func TestNATSKeyRunIsRepublishedAfterAnEdit(t *testing.T) {
 	})
 }
 
-// The server stores the part of a batch that fits, and confirms none of it.
+// The server refuses the whole batch, so the messages that fit are sent one by one.
 func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -289,9 +289,14 @@ func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
 	harness.Must(t, tr.Check(t.Context()))
 	stream, err := natsClient(t, url).Stream(t.Context(), "gocap")
 	harness.Must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	wantRunResults(t, tr.Send(ctx, msgs), 0, false)
+	const fitting = 4
+	wantRunResults(t, tr.Send(t.Context(), msgs), fitting, false)
+	info, err := stream.Info(t.Context())
+	harness.Must(t, err)
+	if info.State.Msgs != fitting {
+		t.Errorf("the stream has %d messages, but %d were confirmed", info.State.Msgs, fitting)
+	}
+	msgs = msgs[fitting:]
 	for failures := 0; len(msgs) > 0; {
 		time.Sleep(refresh) // a retry comes after the cooldown
 		harness.Must(t, stream.Purge(t.Context()))

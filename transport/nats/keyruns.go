@@ -95,7 +95,7 @@ func safeForBatches(cfg *jetstream.StreamConfig) bool {
 }
 
 // unbatchedSet has the messages of failed batches, which are retried one by one. A nearly full server
-// stores the start of a batch without confirming it, so each retry would fill it with the same messages.
+// before 2.15.4 stores the start of a batch without confirming it, so each retry would fill it with the same messages.
 type unbatchedSet struct {
 	mu  sync.Mutex
 	ids map[string]bool
