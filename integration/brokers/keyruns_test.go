@@ -171,7 +171,7 @@ func TestNATSKeyRun(t *testing.T) {
 	for name, c := range map[string]struct {
 		server            string
 		stream            *jetstream.StreamConfig
-		stored, repeated  int
+		stored            int
 		rejected, batched bool
 	}{
 		"own stream":              {stored: length, batched: true},
@@ -179,7 +179,7 @@ func TestNATSKeyRun(t *testing.T) {
 		"small batch limit":       {server: "jetstream { limits { batch { max_msgs: 3 } } }", stored: length},
 		"full stream":             {stream: &jetstream.StreamConfig{AllowAtomicPublish: true, MaxBytes: 50_000}, stored: large},
 		"full, without batches":   {stream: &jetstream.StreamConfig{MaxBytes: 50_000}, stored: large},
-		"full account":            {server: natsAccount("max_file: 50000"), stored: large, repeated: large}, // the server stores what fits, and does not reply
+		"full account":            {server: natsAccount("max_file: 50000"), stored: large},
 		"rejection in the middle": {stream: &jetstream.StreamConfig{AllowAtomicPublish: true, MaxMsgSize: 1000}, stored: large, rejected: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -200,10 +200,10 @@ func TestNATSKeyRun(t *testing.T) {
 			harness.Must(t, err)
 			last, err := stream.GetLastMsgForSubject(t.Context(), "gocap.order.placed")
 			harness.Must(t, err)
-			if last.Sequence != uint64(c.stored+c.repeated) || c.batched != (last.Header.Get("Nats-Batch-Sequence") == strconv.Itoa(length)) { //nolint:gosec // a small number
+			if last.Sequence != uint64(c.stored) || c.batched != (last.Header.Get("Nats-Batch-Sequence") == strconv.Itoa(length)) { //nolint:gosec // a small number
 				t.Fatalf("the last message has the sequence %d and the headers %v", last.Sequence, last.Header)
 			}
-			wantKeyRun(t, peek(t, tr, "order.placed", c.stored+c.repeated), c.stored)
+			wantKeyRun(t, peek(t, tr, "order.placed", c.stored), c.stored)
 		})
 	}
 }
