@@ -21,6 +21,7 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -98,7 +99,7 @@ func wrappedSites(t *testing.T) []*site {
 // startError returns the result of starting a bus on a store, and stops that bus.
 func startError(t *testing.T, store *gormstore.Store) error {
 	t.Helper()
-	bus, err := cap.New(cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{})})
+	bus, err := cap.New(cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: new(subscribe.Registry)})
 	harness.Must(t, err)
 	defer harness.Stop(t, bus)
 	return bus.Start(t.Context())
