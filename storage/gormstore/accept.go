@@ -201,7 +201,7 @@ func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.
 		clear(inserted)
 		deleted := dialect.IDSet{}
 		o := m.s.operatorSQL(storage.Inbox)
-		if err := o.Change(ctx, tx, "", []storage.ID{failed}, o.Supersedable(failed), deleted); err != nil || !deleted[failed] {
+		if err := o.Change(ctx, tx, "", []storage.ID{failed}, o.Supersedable(failed, rec), deleted); err != nil || !deleted[failed] {
 			return err
 		}
 		return m.insertAll(ctx, tx, recs, inserted)

@@ -113,7 +113,8 @@ func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
 	r := m.t.rows[failed]
-	if r == nil || r.Status != storage.Failed || !r.Final || r.open || string(r.Headers) == storage.ErasedContent {
+	keepsCallback := rec.Fault != "" && rec.FaultCallback
+	if r == nil || r.Status != storage.Failed || !r.Final || r.open && !keepsCallback || string(r.Headers) == storage.ErasedContent {
 		return false, nil
 	}
 	m.t.remove(r)

@@ -234,7 +234,10 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 // Supersede implements storage.Member.
 func (m *member) Supersede(ctx context.Context, failed storage.ID, rec *storage.Record) (bool, error) {
 	return call(ctx, m.s, "supersede "+failed.String(), func(ctx context.Context) (bool, error) {
-		filter := bson.M{"_id": uuid(failed), "status": storage.Failed, "expires": exists(), "due": missing(), "erased": missing()}
+		filter := bson.M{"_id": uuid(failed), "status": storage.Failed, "expires": exists(), "erased": missing()}
+		if keepsCallback := rec.Fault != "" && rec.FaultCallback; !keepsCallback {
+			filter["due"] = missing()
+		}
 		fresh, err := m.replace(ctx, filter, []*storage.Record{rec})
 		return err == nil && len(fresh) > 0, err
 	})

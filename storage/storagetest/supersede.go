@@ -14,7 +14,8 @@ func supersedeCases() []testCase {
 	return []testCase{
 		{"supersede/replaces", why, supersedeReplaces},
 		{"supersede/version", why, supersedeVersion},
-		{"supersede/only-failed", why + "The row must be terminal, not erased, and without a pending callback.", supersedeOnlyFailed},
+		{"supersede/only-failed", why + "The row must be terminal and not erased.", supersedeOnlyFailed},
+		{"supersede/callback", why + "The row may have a pending callback only if rec has one too.", supersedeCallback},
 		{"supersede/once", why + "Concurrent deliveries and operators leave one row.", supersedeOnce},
 		{"supersede/find", "FindFailed is FindReceived for the rows whose Status is Failed.", supersedeFind},
 	}
@@ -104,6 +105,30 @@ func supersedeOnlyFailed(e *env) {
 		if !e.supersede(m, rec, republished(rec)) {
 			e.Errorf("the row %q is not replaced after CallbackDone", rec.Key)
 		}
+	}
+}
+
+func supersedeCallback(e *env) {
+	m, other := e.join(storage.Inbox), e.join(storage.Inbox)
+	failed := e.acceptedWithKeys(m, "k")[0]
+	owing := failure(failed)
+	owing.Callback = true
+	e.mustSettle(m, owing)
+	next := republished(failed)
+	next.Fault = "refused"
+	next.FaultHold = true
+	if e.supersede(other, failed, next) {
+		e.Fatalf("a pending callback is dropped")
+	}
+	next.FaultCallback = true
+	if !e.supersede(other, failed, next) {
+		e.Fatalf("the row is not replaced by one with a pending callback")
+	}
+	e.mustSettle(other, storage.Outcome{ID: next.ID, Kind: storage.Retry, Attempt: 3, After: storage.HoldFor(true)})
+	e.wantSet("the inbox", e.all(e.store, storage.Filter{Box: storage.Inbox}), next)
+	row := e.mustRow(other, next)
+	if held, pending := storage.HeldAt(row.Position.DueAt); !held || !pending || row.Retries != 3 || row.LastError != "refused" {
+		e.Errorf("the new row is due at %v after %d attempts: %s", row.Position.DueAt, row.Retries, row.LastError)
 	}
 }
 

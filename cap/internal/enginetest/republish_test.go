@@ -3,6 +3,8 @@ package enginetest
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -142,11 +144,11 @@ func TestNewPublicationWaitsForTheFailureCallback(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		opts      []subscribe.Option
-		meanwhile []string
+		callbacks int
 	}{
-		"unordered": {[]subscribe.Option{subscribe.Unordered()}, []string{"bad", "other"}},
-		"ordered":   {[]subscribe.Option{subscribe.Ordered()}, []string{"bad"}},
-		"held":      {[]subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}, []string{"bad", "other"}},
+		"unordered": {[]subscribe.Option{subscribe.Unordered()}, 1},
+		"ordered":   {[]subscribe.Option{subscribe.Ordered()}, 2}, // its row is moved while it runs
+		"held":      {[]subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -159,13 +161,11 @@ func TestNewPublicationWaitsForTheFailureCallback(t *testing.T) {
 				r := testrig.Running(t, opts, subscribe.To("t", refusingBad(j), c.opts...))
 				inject(r, laterCopy(requestAgain(t, r, "bad", cap.WithKey("k")), "good"))
 				inject(r, &transport.Message{ID: "other", Topic: "t", Body: []byte(`"other"`)})
-				j.Want(t, c.meanwhile...)
+				j.Want(t, "bad", "other")
 				close(release)
 				testrig.Elapse(time.Minute)
-				got := strings.Join(j.All(), ", ")
-				if callback := strings.Index(got, `callback for "bad"`); len(j.All()) != 4 || callback < 0 || strings.Index(got, "good") < callback {
-					t.Errorf("the calls are: %s", got)
-				}
+				callbacks := slices.Repeat([]string{`callback for "bad"`}, c.callbacks)
+				j.Is(t, slices.Concat([]string{"bad", "other"}, callbacks, []string{"good"})...)
 			})
 		})
 	}
@@ -206,6 +206,85 @@ func TestPostponedCallbackDelaysOnlyTheJobThatIsPublishedAgain(t *testing.T) {
 				t.Errorf("the inbox has %+v", row)
 			}
 		}
+	})
+}
+
+func TestPostponedCallbackDelaysOnlyTheKeyOfTheJobThatIsPublishedAgain(t *testing.T) {
+	t.Parallel()
+	for name, order := range map[string][]subscribe.Option{"default": nil, "ordered": {subscribe.Ordered()}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				j := testrig.NewJournal()
+				var ready atomic.Bool
+				opts := cap.Options{FailedThresholdCallback: func(ctx context.Context, info cap.FailedInfo) {
+					if ready.Load() {
+						j.Add(fmt.Sprintf("callback for %s, %d attempt, rejected %t", info.Message.Body, info.Attempts, info.Rejected))
+					} else {
+						cap.PostponeCallback(ctx)
+					}
+				}}
+				r := testrig.Running(t, opts, subscribe.To("t", func(ctx context.Context, s string) error {
+					if s == "slow" {
+						testrig.Pause(20 * time.Second)
+					}
+					return refusingBad(j)(ctx, s)
+				}, order...))
+				publish := func(body, key string) {
+					testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", body, cap.WithKey(key)))
+					testrig.Elapse(3 * time.Second)
+				}
+				requestAgain(t, r, "bad", cap.WithKey("k"))
+				publish("slow", "k")
+				publish("before", "k")
+				inject(r, requestAgain(t, r, "good", cap.WithKey("k")))
+				publish("after", "k")
+				publish("other", "l")
+				j.Is(t, "bad", "other")
+				testrig.Elapse(2 * time.Hour)
+				testrig.MustDo(t, r.Stop(t.Context()))
+				testrig.MustDo(t, r.Start(t.Context()))
+				publish("another", "l")
+				j.Is(t, "bad", "other", "slow", "before", "another")
+
+				ready.Store(true)
+				testrig.Elapse(2 * time.Minute)
+				j.Is(t, "bad", "other", "slow", "before", "another", `callback for "bad", 1 attempt, rejected true`, "good", "after")
+				for _, row := range r.Store.Records(storage.Inbox) {
+					if row.Status != storage.Succeeded {
+						t.Errorf("the inbox has %+v", row)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestOvertakenPublicationTakesOverAPostponedCallback(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		var ready atomic.Bool
+		opts := cap.Options{FailedThresholdCallback: func(ctx context.Context, info cap.FailedInfo) {
+			if ready.Load() {
+				j.Add("callback for " + string(info.Message.Body))
+			} else {
+				cap.PostponeCallback(ctx)
+			}
+		}}
+		r := testrig.Running(t, opts, subscribe.To("t", refusingBad(j), subscribe.Ordered()))
+		first := requestAgain(t, r, "bad", cap.WithKey("k"))
+		testrig.MustDo(t, r.Stop(t.Context()))
+		newest := laterCopy(first, "newest")
+		newest.ID = cap.NewID()
+		newest.Headers[transport.HeaderID] = newest.ID
+		r.Queue.Inject(laterCopy(first, "overtaken"))
+		r.Queue.Inject(newest)
+		testrig.MustDo(t, r.Start(t.Context()))
+		testrig.Elapse(time.Minute)
+		ready.Store(true)
+		testrig.Elapse(time.Minute)
+		j.Is(t, "bad", "newest", `callback for "overtaken"`)
 	})
 }
 

@@ -69,7 +69,7 @@ func (r *Resolver) findFailed(ctx context.Context, scope storage.InboxScope, mes
 
 // Superseded returns the permanently failed row of an earlier publication that a record of WithFailedRows
 // replaces. It returns nil if the record is a duplicate, as it is if any row of its message may have an effect.
-func (r *Resolver) Superseded(ctx context.Context, rec *storage.Record, scopes Scopes) (failed *storage.Record, _ error) {
+func (r *Resolver) Superseded(ctx context.Context, rec *storage.Record, scopes Scopes) (failed *storage.Row, _ error) {
 	published, _ := publishedAt(rec)
 	for _, scope := range scopes(rec) {
 		there := *rec
@@ -87,7 +87,7 @@ func (r *Resolver) Superseded(ctx context.Context, rec *storage.Record, scopes S
 			return nil, nil
 		}
 		if failed == nil {
-			failed = known.Record
+			failed = known
 		}
 	}
 	return failed, nil

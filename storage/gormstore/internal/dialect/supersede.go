@@ -10,8 +10,12 @@ func (o OperatorSQL) Failed(scope storage.InboxScope, messageIDs []string) Query
 }
 
 // Supersedable returns the condition of storage.Member.Supersede.
-func (o OperatorSQL) Supersedable(id storage.ID) string {
-	return o.IDIn([]storage.ID{id}) + ` AND ` + unindexed(`status = 3 AND expires_at IS NOT NULL AND due_at IS NULL AND headers <> `+o.erasedContent())
+func (o OperatorSQL) Supersedable(id storage.ID, by *storage.Record) string {
+	failed := `status = 3 AND expires_at IS NOT NULL`
+	if keepsCallback := by.Fault != "" && by.FaultCallback; !keepsCallback {
+		failed += ` AND due_at IS NULL`
+	}
+	return o.IDIn([]storage.ID{id}) + ` AND ` + unindexed(failed+` AND headers <> `+o.erasedContent())
 }
 
 // unindexed hides a condition from the planner, which could otherwise read the index of all failed rows for it.
