@@ -2,80 +2,89 @@ package metadata
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"slices"
+	"time"
 
+	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 
-// The write of a success makes an entry expire with its row. A bulk retry brings more successes than the log can
-// keep, and so a sweep over all entries does that for the dropped ones.
+// A history is written apart from its row, so a crash or a full log can lose the write that would have ended it. The sweep
+// compares every history with its row, and so does not depend on how the row has ended.
 
-// sweepState is guarded by AttemptLog.mu.
-type sweepState struct {
-	wanted bool   // a success was dropped since the last sweep began
-	before string // where the sweep continues; empty if none is under way
+const (
+	// A sweep examines a page of attemptsPage entries at each pageInterval. The next one begins after sweepInterval.
+	pageInterval  = 5 * time.Second
+	sweepInterval = 30 * time.Minute
+	// firstSweep is short enough for a short-lived instance.
+	firstSweep = time.Minute
+
+	// sweepCursor is the entry of kind AttemptSweep with the name at which an unfinished sweep continues, in any instance.
+	sweepCursor = "cursor"
+)
+
+// Sweep deletes the histories of deleted and erased rows until ctx ends.
+func (l *AttemptLog) Sweep(ctx context.Context, log *ratelog.Logger) {
+	for wait := firstSweep; backoff.Sleep(ctx, wait); {
+		wait = sweepInterval
+		more, err := l.sweepPage(ctx)
+		if err == nil && more {
+			wait = pageInterval
+		}
+		if err != nil && ctx.Err() == nil && !errors.Is(err, storage.ErrNoMetadata) {
+			log.Warn(ctx, "deleting the attempts of deleted messages failed; retrying", "", slog.Any("err", err))
+		}
+	}
 }
 
-func (s sweepState) pending() bool { return s.wanted || s.before != "" }
-
-// sweep examines the next entries, if a sweep is pending.
-func (l *AttemptLog) sweep(ctx context.Context) error {
-	l.mu.Lock()
-	state := l.sweeping
-	if state.before == "" {
-		l.sweeping.wanted = false
-	}
-	l.mu.Unlock()
-	if !state.pending() {
-		return nil
-	}
+func (l *AttemptLog) sweepPage(ctx context.Context) (more bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	next, err := l.sweepPage(ctx, state.before)
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	cursors := Open[string](l.store, AttemptSweep)
+	cursor, err := cursors.List(ctx, "", 1)
 	if err != nil {
-		l.sweeping.wanted = l.sweeping.wanted || state.wanted
-		return err
+		return false, err
 	}
-	l.sweeping.before = next
-	return nil
+	q := storage.EntryQuery{Kind: Attempts, Limit: attemptsPage}
+	if len(cursor) > 0 {
+		q.Before = cursor[0]
+	}
+	entries, err := l.store.Entries(ctx, q)
+	if err == nil {
+		err = l.deleteOrphans(ctx, entries)
+	}
+	switch {
+	case err != nil:
+		return false, err
+	case len(entries) == q.Limit:
+		return true, cursors.Put(ctx, sweepCursor, entries[len(entries)-1].Name, keptLongest)
+	case len(cursor) > 0:
+		return false, cursors.Delete(ctx, sweepCursor)
+	}
+	return false, nil
 }
 
-// sweepPage deletes the entries without a row, and writes those of succeeded rows again. It returns the name of
-// the last entry if more may follow.
-func (l *AttemptLog) sweepPage(ctx context.Context, before string) (next string, err error) {
-	entries, err := l.store.Entries(ctx, storage.EntryQuery{Kind: Attempts, Before: before, Limit: l.batch})
-	if err != nil {
-		return "", err
-	}
-	if len(entries) == l.batch {
-		next = entries[len(entries)-1].Name
-	}
+func (l *AttemptLog) deleteOrphans(ctx context.Context, entries []storage.Entry) error {
 	var orphans []storage.ID
 	for _, e := range entries {
 		if id, err := storage.ParseID(e.Name); err == nil {
 			orphans = append(orphans, id)
 		}
 	}
-	var succeeded []*rowAttempts
 	for _, box := range []storage.Box{storage.Inbox, storage.Outbox} {
 		if len(orphans) == 0 {
-			break
+			return nil
 		}
 		found, err := l.store.List(ctx, storage.Filter{Box: box, IDs: orphans}, storage.Page{Limit: len(orphans)})
 		if err != nil {
-			return "", err
+			return err
 		}
 		for _, row := range found.Rows {
-			orphans = slices.DeleteFunc(orphans, func(id storage.ID) bool { return id == row.ID })
-			if row.State() == storage.StateSucceeded {
-				succeeded = append(succeeded, &rowAttempts{box: box, id: row.ID})
-			}
+			orphans = slices.DeleteFunc(orphans, func(id storage.ID) bool { return id == row.ID && !row.Erased })
 		}
 	}
-	if err := DeleteAttempts(ctx, l.store, orphans...); err != nil {
-		return "", err
-	}
-	return next, l.write(ctx, succeeded)
+	return DeleteAttempts(ctx, l.store, orphans...)
 }

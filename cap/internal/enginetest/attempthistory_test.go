@@ -26,10 +26,9 @@ func TestTheHistoryOfAKeptFailureEndsWithItsRow(t *testing.T) {
 		dropWrites bool // as after a crash
 		kept, gone time.Duration
 	}{
-		"kept":          {kept: 44 * day, gone: 46 * day},
 		"deleted":       {act: (*operator.Operator).Delete, kept: -1},
 		"retried":       {act: (*operator.Operator).Retry, kept: day - time.Hour, gone: day + 2*time.Hour},
-		"write dropped": {act: (*operator.Operator).Retry, dropWrites: true, gone: 46 * day},
+		"write dropped": {act: (*operator.Operator).Retry, dropWrites: true, gone: day + 2*time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -69,6 +68,10 @@ func TestTheHistoryOfAKeptFailureEndsWithItsRow(t *testing.T) {
 					want(true)
 					time.Sleep(c.gone - c.kept)
 				}
+				if c.dropWrites {
+					testrig.MustDo(t, r.Start(t.Context()))
+					testrig.Elapse(time.Hour)
+				}
 				want(false)
 			})
 		})
@@ -105,6 +108,8 @@ func TestNoHistoryOutlivesTheRowsOfABulkRetry(t *testing.T) {
 		wantHistories(2 * part)
 		testrig.MustDo(t, r.Stop(t.Context()))
 		time.Sleep(26 * time.Hour)
+		testrig.MustDo(t, r.Start(t.Context()))
+		testrig.Elapse(time.Hour)
 		wantHistories(2) // of the messages that have failed again
 	})
 }

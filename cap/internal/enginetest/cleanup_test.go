@@ -62,13 +62,7 @@ func TestRowsThatAreSlowToDeleteExpire(t *testing.T) {
 func TestHistoriesOfJobsThatSucceedJustBeforeTheEnd(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	for name, c := range map[string]struct {
-		killed bool
-		gone   time.Duration
-	}{
-		"stopped": {gone: day + 2*time.Hour},
-		"killed":  {killed: true, gone: 46 * day},
-	} {
+	for name, killed := range map[string]bool{"stopped": false, "killed": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -95,14 +89,60 @@ func TestHistoriesOfJobsThatSucceedJustBeforeTheEnd(t *testing.T) {
 				for len(j.All()) < jobs {
 					testrig.Elapse(100 * time.Millisecond)
 				}
-				if c.killed {
+				if killed {
 					kill()
 				} else {
 					testrig.MustDo(t, bus.Stop(t.Context()))
 				}
-				time.Sleep(c.gone)
+				time.Sleep(day + 2*time.Hour)
+				for range 4 {
+					next := r.Again(t, cap.Options{}, subscribe.To("t", j.Handler)).Started(t)
+					testrig.Elapse(100 * time.Second)
+					testrig.MustDo(t, next.Stop(t.Context()))
+				}
 				wantHistories(0)
 			})
 		})
 	}
+}
+
+func TestHistoryLastsAsLongAsItsFailedMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sub := subscribe.To("t", refusingBad(testrig.NewJournal()))
+		r := testrig.Running(t, cap.Options{}, sub)
+		testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "bad"))
+		testrig.Elapse(time.Minute)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		time.Sleep(30 * 365 * 24 * time.Hour)
+		r.Again(t, cap.Options{}, sub).Started(t)
+		testrig.Elapse(time.Hour)
+		if attempts, err := metadata.ReadAttempts(t.Context(), r.Store, r.Row(t, storage.Inbox).ID); err != nil || len(attempts) != 1 {
+			t.Errorf("the history is %+v, %v", attempts, err)
+		}
+	})
+}
+
+func TestShortLivedInstancesContinueTheSweepOfHistories(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const failed = 250
+		sub := subscribe.To("t", refusingBad(testrig.NewJournal()))
+		r := testrig.Running(t, cap.Options{}, sub)
+		for range failed {
+			testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "bad"))
+		}
+		testrig.Elapse(30 * time.Second)
+		testrig.MustDo(t, r.Stop(t.Context()))
+		orphan := storage.Entry{Kind: metadata.Attempts, Name: storage.ID{}.String(), Value: []byte("[]")} // the last to be examined
+		testrig.MustDo(t, r.Store.PutEntry(t.Context(), orphan, 0))
+		for range 3 {
+			next := r.Again(t, cap.Options{}, sub).Started(t)
+			testrig.Elapse(62 * time.Second)
+			testrig.MustDo(t, next.Stop(t.Context()))
+		}
+		if entries, err := r.Store.Entries(t.Context(), storage.EntryQuery{Kind: metadata.Attempts, Limit: 2 * failed}); err != nil || len(entries) != failed {
+			t.Errorf("%d histories for %d messages: %v", len(entries), failed, err)
+		}
+	})
 }
