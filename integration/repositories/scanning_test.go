@@ -3,6 +3,7 @@ package repositories
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -151,7 +153,7 @@ func TestScanningIsThatOfThePlainPool(t *testing.T) {
 // Each connection knows the application's types. The goroutines show whether results share the codec of an enum.
 func TestScanningOfRegisteredTypes(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{"own gorm", "pgx"} {
+	for _, kind := range []string{"own gorm", "traced driver", "pgx"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			s := siteWithTypes(t, kind)
@@ -162,6 +164,8 @@ func TestScanningOfRegisteredTypes(t *testing.T) {
 					scanned(ctx, db, "ARRAY[ROW(1, 'calm')::pair]", reflect.TypeFor[[]pair]()),
 					scanned(ctx, db, "ARRAY['calm'::mood]", reflect.TypeFor[[]label]()),
 					scanned(ctx, db, "ARRAY['2020-01-02 03:04'::timestamp]", reflect.TypeFor[[]time.Time]()),
+					scanned(ctx, db, `ARRAY['paid'::"OrderStatus"]`, reflect.TypeFor[[]label]()),
+					scanned(ctx, db, `ROW(1, 'paid')::"OrderLine"`, reflect.TypeFor[pair]()),
 				}
 			})
 			if seen := strings.Join(plain, ""); strings.Count(seen, "left") != len(plain) {
@@ -176,16 +180,81 @@ func TestScanningOfRegisteredTypes(t *testing.T) {
 	}
 }
 
+// tracingConnector wraps pgx's connections, as a driver for tracing does.
+type tracingConnector struct {
+	driver.Connector
+
+	hides bool
+}
+
+type (
+	tracedConn  struct{ *stdlib.Conn }
+	privateConn = stdlib.Conn
+	hidingConn  struct{ *privateConn }
+)
+
+func (c tracingConnector) Driver() driver.Driver {
+	return struct{ driver.Driver }{c.Connector.Driver()}
+}
+
+func (c tracingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if c.hides {
+		return hidingConn{conn.(*stdlib.Conn)}, nil
+	}
+	return tracedConn{conn.(*stdlib.Conn)}, nil
+}
+
+func TestScanningWithoutTheTypeNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	for kind, c := range map[string]struct {
+		expression string
+		dest       any
+		remedy     string
+	}{
+		"hidden driver": {"ARRAY[1]", new([]int), "SQLScanner"},
+		"own gorm":      {`ROW('1')::"Twin"`, new(struct{ N string }), "differ in more than their case"},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := siteWithTypes(t, kind)
+			s.start()
+			s.commits("scan", func(ctx context.Context) error {
+				s.refused("scan", s.sql.QueryRowContext(ctx, "SELECT "+c.expression).Scan(c.dest), c.remedy)
+				return s.sql.QueryRowContext(ctx, "SELECT gen_random_uuid(), ARRAY[1]").Scan(new(uuid.UUID), pgtype.NewMap().SQLScanner(new([]int)))
+			})
+		})
+	}
+}
+
+func TestScanningBeforeStartOnAFullPlainPoolNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t) // it waits for a connection in vain
+	s := siteWithTypes(t, "own gorm")
+	plain, err := s.store.DB().DB()
+	harness.Must(t, err)
+	plain.SetMaxOpenConns(1)
+	tx, err := plain.BeginTx(t.Context(), nil)
+	harness.Must(t, err)
+	s.refused("scan", s.sql.QueryRowContext(cap.ContextWithTx(t.Context(), tx), "SELECT ARRAY[1]").Scan(new([]int)), "second connection")
+	harness.Must(t, tx.Commit())
+}
+
 func siteWithTypes(t *testing.T, kind string) *site {
 	t.Helper()
 	cfg, err := pgxpool.ParseConfig(harness.NewPostgres(t))
 	harness.Must(t, err)
 	conn, err := pgx.ConnectConfig(t.Context(), cfg.ConnConfig)
 	harness.Must(t, err)
-	_, err = conn.Exec(t.Context(), "CREATE TYPE mood AS ENUM ('calm', 'cross'); CREATE TYPE pair AS (n integer, mood mood)")
+	_, err = conn.Exec(t.Context(), `CREATE TYPE mood AS ENUM ('calm', 'cross'); CREATE TYPE pair AS (n integer, mood mood);
+		CREATE TYPE "OrderStatus" AS ENUM ('paid'); CREATE TYPE "OrderLine" AS (n integer, status "OrderStatus");
+		CREATE TYPE twin AS (n integer); CREATE TYPE "Twin" AS (n text)`)
 	harness.Must(t, errors.Join(err, conn.Close(t.Context())))
 	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair"})
+		types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair", `"OrderStatus"`, `"_OrderStatus"`, `"OrderLine"`, "twin", `"Twin"`})
 		conn.TypeMap().RegisterTypes(types)
 		zoned := &pgtype.TimestampCodec{ScanLocation: time.FixedZone("east", 8*60*60)} // as gorm does for a DSN with TimeZone
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: zoned})
@@ -198,7 +267,11 @@ func siteWithTypes(t *testing.T, kind string) *site {
 		t.Cleanup(s.pgx.Close)
 		s.store = pgxstore.New(s.pgx, pgxstore.Config{})
 	} else {
-		pool := stdlib.OpenDB(*cfg.ConnConfig, stdlib.OptionAfterConnect(cfg.AfterConnect))
+		connector := stdlib.GetConnector(*cfg.ConnConfig, stdlib.OptionAfterConnect(cfg.AfterConnect))
+		if kind != "own gorm" {
+			connector = tracingConnector{connector, kind == "hidden driver"}
+		}
+		pool := sql.OpenDB(connector)
 		t.Cleanup(func() { harness.Must(t, pool.Close()) })
 		s.store = storeOn(t, gormpostgres.New(gormpostgres.Config{Conn: pool}))
 	}

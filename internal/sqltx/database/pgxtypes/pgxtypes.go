@@ -4,14 +4,8 @@
 package pgxtypes
 
 import (
-	"context"
-	"database/sql"
 	"database/sql/driver"
-	"fmt"
 	"reflect"
-	"strconv"
-	"strings"
-	"sync/atomic"
 )
 
 const (
@@ -23,7 +17,6 @@ const (
 const (
 	textFormat   = 0
 	binaryFormat = 1
-	unknownOID   = 0
 	byteaOID     = 17
 )
 
@@ -53,52 +46,6 @@ func Scan(types Map, oid uint32, value driver.Value, dest any) error {
 	return types.Scan(oid, binaryFormat, encoded, dest)
 }
 
-// Registry has the types that the connections of one pool know, with those that the application has registered.
-// The zero value is ready for use.
-type Registry struct {
-	learned atomic.Pointer[reflect.Value] // a *pgtype.Map that is only read, or the zero Value if a wrapper hides it
-}
-
-// Learn copies the types from a connection of pool, unless that has been done. pool may be nil, or of another driver.
-func (r *Registry) Learn(ctx context.Context, pool *sql.DB) error {
-	if r.learned.Load() != nil || !usesPgx(pool) {
-		return nil
-	}
-	conn, err := pool.Conn(ctx)
-	if err != nil {
-		return fmt.Errorf("read the types of pgx: %w", err)
-	}
-	defer func() { _ = conn.Close() }() // it fails only if the connection is closed already
-	return conn.Raw(func(raw any) error {
-		var types reflect.Value
-		if conn := reflect.ValueOf(raw); packageOf(conn.Type()) == driverPackage {
-			native := call(conn.MethodByName("Conn"))
-			types = clone(call(native.MethodByName("TypeMap")))
-		}
-		r.learned.Store(&types)
-		return nil
-	})
-}
-
-// Scanner returns a scanner for a column of pool, whose type is named as by sql.ColumnType.DatabaseTypeName.
-// It returns nil if the driver is not pgx. It needs a free connection unless Learn has succeeded.
-func (r *Registry) Scanner(ctx context.Context, pool *sql.DB, typeName string) (func(value driver.Value, dest any) error, error) {
-	if err := r.Learn(ctx, pool); err != nil {
-		return nil, err
-	}
-	learned := r.learned.Load()
-	if learned == nil || !learned.IsValid() {
-		return nil, nil
-	}
-	types := clone(*learned)
-	oid := prepare(types, typeName)
-	return func(value driver.Value, dest any) error { return Scan(types.Interface().(Map), oid, value, dest) }, nil
-}
-
-func usesPgx(pool *sql.DB) bool {
-	return pool != nil && pool.Driver() != nil && packageOf(reflect.TypeOf(pool.Driver())) == driverPackage
-}
-
 func packageOf(t reflect.Type) string {
 	if t.Kind() == reflect.Pointer {
 		return t.Elem().PkgPath()
@@ -115,18 +62,6 @@ func clone(types reflect.Value) reflect.Value {
 	copied := call(types.MethodByName("Copy"))
 	copied.Elem().FieldByName(wrappers).Set(types.Elem().FieldByName(wrappers))
 	return copied
-}
-
-// prepare gives types its own codecs for the named type, and returns the type's OID.
-func prepare(types reflect.Value, typeName string) uint32 {
-	if oid, err := strconv.ParseUint(typeName, 10, 32); err == nil { // the connection does not know the type
-		return uint32(oid)
-	}
-	found := call(types.MethodByName("TypeForName"), reflect.ValueOf(strings.ToLower(typeName)))
-	if found.IsNil() { // its name has capitals, so pgx must choose a codec by the destination
-		return unknownOID
-	}
-	return unshare(types, found).Elem().FieldByName("OID").Interface().(uint32)
 }
 
 // unshare copies a *pgtype.Type or a part of one, and registers the copies in types. The codec of an enum writes to
