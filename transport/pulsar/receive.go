@@ -22,6 +22,11 @@ const (
 	subscribeTimeout = 3 * broker.Timeout
 	// maxFetchBytes is the size at which a fetch takes no more prefetched messages.
 	maxFetchBytes = 8 << 20
+	// The protocol limits a prefetch only by a number of messages, which is chosen for large ones. The client's
+	// EnableAutoScaledReceiverQueueSize is no help: it counts the bytes of a batch many times, and then never grows.
+	topicPrefetch        = 64 // the partitions of a topic share it
+	minPartitionPrefetch = 8
+	handoverSize         = 16 // messages between all consumers and fetch
 )
 
 // receiver is one call of Receive. It has a client of its own, so that its prefetched messages delay
@@ -50,7 +55,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 	defer context.AfterFunc(t.closed, func() { fail(broker.ErrClosed) })()
 	r := &receiver{
 		t: t, src: src, conn: t.newConnection(subscribeTimeout), fail: fail,
-		messages: make(chan pulsargo.ConsumerMessage, max(1, src.Window/2)), consumers: map[string]pulsargo.Consumer{},
+		messages: make(chan pulsargo.ConsumerMessage, min(max(1, src.Window/2), handoverSize)), consumers: map[string]pulsargo.Consumer{},
 		acks: map[pulsargo.Consumer]*sync.WaitGroup{},
 	}
 	r.conn.dropped = func() { fail(fmt.Errorf("the broker has closed a consumer: %w", errDisconnected)) }
@@ -97,6 +102,7 @@ func (r *receiver) open(ctx context.Context) error {
 
 // subscribe adds the missing consumers.
 func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
+	prefetch := max(topicPrefetch/max(1, len(partitions)), minPartitionPrefetch)
 	return cmp.Or(concurrently(partitions, func(partition string) error {
 		r.mu.Lock()
 		known := r.consumers[partition] != nil
@@ -106,7 +112,7 @@ func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
 		}
 		options := consumerOptions(partition, escape(r.src.Group), r.src.Ordered)
 		options.MessageChannel = r.messages
-		options.ReceiverQueueSize = max(1, r.src.Window)
+		options.ReceiverQueueSize = min(max(1, r.src.Window), prefetch)
 		// A consumer that reconnects drops a part of its queue, so later messages could pass earlier ones.
 		// It would also create a deleted subscription again, and so hide the loss.
 		lost := closeListener(func(cause error) {
