@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"sync/atomic"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -49,7 +50,9 @@ func (r *receiver) guardDeliveryLimit(ctx context.Context) error {
 
 // hasNoDeliveryLimit reports whether the arguments of the queue rule out the default limit.
 func (q queueSpec) hasNoDeliveryLimit() bool {
-	return q.args[argType] == "classic" || q.args[argDeliveryLimit] == noLimit
+	limit := reflect.ValueOf(q.args[argDeliveryLimit]) // the application may use any type of integer
+	unlimited := limit.CanInt() && (limit.Int() < 0 || limit.Int() >= noLimit)
+	return q.args[argType] == "classic" || unlimited
 }
 
 // protectFromLimit writes the note if an ordered delivery is near the limit. It returns the delivery to pass on.
