@@ -110,3 +110,33 @@ func TestHandlersLeaveAConnectionOfAPoolThatHidesItsLimit(t *testing.T) {
 		t.Errorf("%d calls for %d messages; the log is\n%s", n, invoiceMessages, log.String())
 	}
 }
+
+// The handlers stay in their transactions until the requests have ended. So a request that waited for a handler would
+// never end, however fast the machine is.
+func TestRequestsWaitForNoHandlerOnAPoolThatHidesItsLimit(t *testing.T) {
+	t.Parallel()
+	const defaultOfPgx = 4
+	var log harness.LogBuffer
+	var calls atomic.Int64
+	served, release := context.WithCancel(t.Context())
+	defer release()
+	store := storeOverPgx(t, defaultOfPgx, 0)
+	startInvoicing(t, store, &log, func() {
+		calls.Add(1)
+		<-served.Done()
+	})
+	testwait.Eventually(t, "a handler is in its transaction", func() bool { return calls.Load() > 0 })
+	var longest time.Duration
+	for range 100 {
+		ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
+		begun := time.Now()
+		err := store.DB().WithContext(ctx).Exec("SELECT pg_sleep(0.01)").Error
+		longest = max(longest, time.Since(begun))
+		cancel()
+		harness.Must(t, err)
+	}
+	t.Logf("the longest request took %v beside %d handlers", longest, calls.Load())
+	release()
+	harness.WaitIdle(t, store.DB())
+	wantRows(t, store.DB(), "invoices", 2*invoiceMessages)
+}
