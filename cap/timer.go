@@ -72,7 +72,8 @@ func (b *Bus) CancelTimer(ctx context.Context, tx Tx, name string) (cancelled bo
 		err = tenant.ErrNoHeader
 	default:
 		timers := b.timersNamed(tenant.From(ctx), name, nil, nil)
-		_, err = b.write(ctx, tx, func(w storage.Writer, tx Tx) (err error) {
+		const mayBlockOthers = true
+		_, err = b.write(ctx, tx, mayBlockOthers, func(w storage.Writer, tx Tx) (err error) {
 			cancelled, err = b.appendWithTimers(ctx, w, tx, nil, timers)
 			return err
 		})

@@ -21,7 +21,7 @@ func TestOnMySQL(t *testing.T) {
 		"TestDeadlockOnAnotherPoolWithoutAutocommit", "TestPublishInATransactionThatPreparesEverything", "TestPublishSurvivesTheLossOfItsSavepoint",
 		"TestRowCountReachesProceduresAndTextsOfSeveralStatements", "TestGuardNoticesADeadlockWithoutAnError",
 		"TestDeadlockInASessionWithoutAutocommit", "TestPublishInASessionWithoutAutocommit", "TestAutocommitIsReadFromTheDriver",
-		"TestVanishedInstanceKeepsNoReceivedMessageLocked", "TestOwnTransactionsRestoreTheSessionsTimeouts",
+		"TestVanishedInstanceKeepsNoReceivedMessageLocked", "TestVanishedPublisherKeepsNoIDLocked", "TestOwnTransactionsRestoreTheSessionsTimeouts",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
 }
 

@@ -9,6 +9,7 @@ import (
 	driver "github.com/go-sql-driver/mysql"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -16,6 +17,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/mysql"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 // eachPool runs a test with the function that opens a store on the pool of Open, and on the application's.
@@ -76,6 +79,34 @@ func TestVanishedInstanceKeepsNoReceivedMessageLocked(t *testing.T) {
 		if err != nil || len(fresh) != 2 {
 			t.Errorf("another instance has stored %d messages, with the error %v", len(fresh), err)
 		}
+	})
+}
+
+func TestVanishedPublisherKeepsNoIDLocked(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t) // the server must wait for its limit
+	eachPool(t, func(t *testing.T, openStore func(string) *gormstore.Store) {
+		direct := dsn(t, newDatabase(t, ""), timeouts(t)...)
+		healthy := open(t, direct)
+		must(t, healthy.Migrate(t.Context()))
+		c, err := driver.ParseDSN(direct)
+		must(t, err)
+		hole := testenv.NewHole(t, c.Addr)
+		c.Addr = hole.Addr
+		c.ReadTimeout = 10 * time.Second
+		id := cap.NewID()
+		publish := func(s *gormstore.Store) error {
+			bus, err := cap.New(cap.Options{Storage: s, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{}})
+			must(t, err)
+			return bus.Publish(t.Context(), cap.NoTx, "t", 1, cap.WithID(id))
+		}
+		vanishing := openStore(c.FormatDSN())
+		lost := hole.ForgetAt("\x03COMMIT")
+		if publish(vanishing) == nil {
+			t.Fatal("the message was stored without a COMMIT")
+		}
+		testwait.Receive(t, "COMMIT", lost)
+		must(t, publish(healthy))
 	})
 }
 
