@@ -11,7 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/pool/idletrim"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/transport"
 )
@@ -150,10 +150,9 @@ func (c Config) pool() *sql.DB {
 	if err != nil {
 		connector = brokenConnector{}
 	}
-	db := sql.OpenDB(connector)
+	db := idletrim.Open(connector, 5*time.Minute)
 	db.SetMaxOpenConns(c.MaxConns)
 	db.SetMaxIdleConns(c.MaxConns)
-	db.SetConnMaxIdleTime(conncheck.MaxIdleTime)
 	return db
 }
 

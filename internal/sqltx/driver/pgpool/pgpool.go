@@ -90,6 +90,9 @@ func (c *Connector) Pooled() bool { return c.pooled.Load() }
 // Reconnect replaces each connection before its next use, also one that is still being opened.
 func (c *Connector) Reconnect() { c.pool.Moved() }
 
+// Reuses implements idletrim.Connector.
+func (c *Connector) Reuses() int64 { return c.pool.Reuses() }
+
 // Connect implements driver.Connector.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return c.Connector.Connect(context.WithValue(ctx, opening{}, time.Now()))

@@ -12,10 +12,6 @@ import (
 	"time"
 )
 
-// MaxIdleTime is when the pools that gocap opens close an idle connection, as is postgres.DefaultConnMaxIdleTime. It is
-// short, because services share the server's connections, but long enough for the regular polls of a bus to keep theirs.
-const MaxIdleTime = 12 * time.Second
-
 const (
 	// defaultAfter is how long a connection may be idle before it is checked. Checking more often
 	// would add a statement to most polls of an idle bus, which polls once per PollInterval.
@@ -59,7 +55,11 @@ type Pool struct {
 	silent  atomic.Pointer[time.Time] // when a connection last began not to answer, or Moved was called
 	suspect atomic.Pointer[time.Time] // when a statement last had no answer in time, or Lost was called
 	moved   atomic.Pointer[time.Time] // when Moved was last called
+	checks  atomic.Int64
 }
+
+// Reuses returns the number of calls of Check.
+func (p *Pool) Reuses() int64 { return p.checks.Load() }
 
 // Failed is notified of the error of each statement, which may be nil. Where its time was up, the
 // connections that are idle by now are asked before they are used, however long
@@ -89,6 +89,7 @@ func (p *Pool) MovedSince(opened time.Time) bool { return before(opened, p.moved
 // Check reports why a connection cannot be used that has been idle since the given time.
 // It calls ping if the connection may be broken.
 func (p *Pool) Check(ctx context.Context, since time.Time, ping func(context.Context) error) error {
+	p.checks.Add(1)
 	began := time.Now()
 	idle := began.Sub(since)
 	switch {
