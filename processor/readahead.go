@@ -82,7 +82,7 @@ func readable(owner int64, asked map[string]*request) func(storage.Head) bool {
 type reserver interface {
 	// Reserve is told of rows that were taken over ahead of their turn. It makes them unowned again
 	// unless they start soon.
-	Reserve(lease *engine.Lease, recs []*storage.Record)
+	Reserve(recs []*storage.Record)
 }
 
 // successors selects the due, readable rows that follow the given heads without a gap, up

@@ -98,7 +98,7 @@ func (p *turnPoller) run(take context.Context) {
 	rt, c := p.rt, p.rt.group.c
 	for {
 		lease, err := c.cfg.Renewer.Wait(take)
-		if err != nil || !c.shares(lease) && rt.Breaker == nil {
+		if err != nil {
 			return
 		}
 		begun := time.Now()
@@ -144,13 +144,9 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 	if p.rt.Paused() {
 		return false, nil
 	}
-	var sources []func(context.Context, *engine.Lease) (bool, error)
-	shares := p.rt.group.c.shares(lease)
-	if shares {
-		sources = append(sources, p.pollArrivals, p.pollTenants)
-	}
+	sources := []func(context.Context, *engine.Lease) (bool, error){p.pollArrivals, p.pollTenants}
 	if p.rt.breaker.IsOpen() {
-		p.releaseBacklog(ctx, shares)
+		p.releaseBacklog(ctx)
 	}
 	if p.maySample(ctx) {
 		sources = append(sources, p.pollSamples)
@@ -172,7 +168,7 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 // freeTurns returns the unused capacity. With tenants, it is 0 until a poll by tenant is worthwhile,
 // because arrivals would otherwise take each place as it becomes free.
 func (rt *route) freeTurns() int {
-	s := rt.snapshot(true)
+	s := rt.snapshot()
 	free := max(0, s.TurnCapacity()-s.Turns)
 	if rt.group.c.cfg.TenantHeader != "" && !admission.WorthPolling(free, s.TurnCapacity()) {
 		return 0

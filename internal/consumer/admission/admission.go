@@ -29,7 +29,6 @@ type Snapshot struct {
 	Ordered      bool // it handles rows with a key in order
 	Limited      bool // it has a limit across instances, or its own workers
 	BatchHandler bool // its handler takes a slice
-	Shares       bool // other instances can take the rows that it leaves unowned
 	Capped       bool // it limits the workers of a tenant
 	Probing      bool // its circuit breaker is open
 
@@ -128,8 +127,6 @@ func (s Snapshot) Poll(p Poller) int {
 	switch {
 	case s.OutOfBytes(), !p.Keyed && most < s.Window/4:
 		return 0
-	case !s.Shares && !s.Probing:
-		return most
 	case p.OtherVersion && s.Probing:
 		return min(max(0, otherProbes*c.total()-s.OtherVersions), most)
 	case p.OtherVersion: // free capacity does not wake this poller, so it takes several horizons
@@ -204,17 +201,17 @@ func (s Snapshot) Waiting() bool {
 	return c.load > c.running || s.Reserved > 0
 }
 
-// ProbeSurplus reports whether more rows wait behind an open breaker than its probes need, of the bus's own
-// version and of additional ones. With sharing, Release covers the former.
-func (s Snapshot) ProbeSurplus() (own, others bool) {
+// ProbeSurplus reports whether more rows of additional versions wait behind an open breaker than its probes need.
+// Release covers the bus's own version.
+func (s Snapshot) ProbeSurplus() bool {
 	// The polls for rows with and without a key may fill the same capacity at once.
-	return s.Probing && !s.Shares && s.Waiting(), s.Probing && s.OtherVersions > otherProbes+s.Turns+1
+	return s.Probing && s.OtherVersions > otherProbes+s.Turns+1
 }
 
 // WorkersLimitPolls reports whether more workers would make the polls larger, and so raise the rate even if
 // the workers are idle between polls.
 func (s Snapshot) WorkersLimitPolls() bool {
-	return s.Shares && !s.Capped && s.estimate().total() < s.Window/2
+	return !s.Capped && s.estimate().total() < s.Window/2
 }
 
 // Release returns how many rows that wait for a worker are to become unowned, because the handler

@@ -37,7 +37,6 @@ func TestDecisions(t *testing.T) {
 		{"not measured", func(s *snapshot) { s.Mean, s.Measured = 0, false }, decisions{8, 8, 512, 100, 4096, 0, false, false}},
 		{"fast", func(s *snapshot) { s.Mean, s.Polled = time.Millisecond, 12 }, decisions{500, 512, 500, 100, 4096, 0, false, false}},
 		{"fast and full", func(s *snapshot) { s.Mean, s.Polled, s.Fresh = time.Millisecond, 400, 1024 }, decisions{0, 512, 0, 100, 4096, 0, false, true}},
-		{"no sharing", func(s *snapshot) { s.Shares = false }, decisions{512, 512, 512, 24, 24, 0, false, false}},
 		{"ordered", func(s *snapshot) { s.Ordered, s.Reserved = true, 2 }, decisions{7, 7, 28, 7, 5, 0, false, false}},
 		{"a busy neighbor", func(s *snapshot) { s.BusyOthers = 1 }, decisions{14, 14, 56, 14, 14, 0, false, false}},
 		{"nearly full", func(s *snapshot) { s.Rows, s.Polled = 20, 20 }, decisions{0, 4, 96, 4, 4, 0, false, false}},
@@ -51,7 +50,7 @@ func TestDecisions(t *testing.T) {
 		{"limited", func(s *snapshot) { s.Limited, s.Mean = true, time.Microsecond }, decisions{260, 260, 512, 260, 260, 0, false, false}},
 		{"limited, with large rows", func(s *snapshot) { s.Limited, s.Rows, s.WaitingBytes, s.Bytes = true, 2, 251, 251 }, decisions{}},
 	} {
-		s := snapshot{Workers: 4, PoolSize: 4, BatchSize: 1, Window: 512, Shares: true, Mean: 100 * time.Millisecond, Measured: true, MaxBytes: 1000}
+		s := snapshot{Workers: 4, PoolSize: 4, BatchSize: 1, Window: 512, Mean: 100 * time.Millisecond, Measured: true, MaxBytes: 1000}
 		if c.change(&s); decide(s) != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, decide(s), c.want)
 		}
