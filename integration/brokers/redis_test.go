@@ -68,7 +68,7 @@ func runRedis(t *testing.T, portSetting, config string, args ...string) (addr st
 	dir, port := t.TempDir(), testenv.FreePort(t)
 	file := filepath.Join(dir, "redis.conf")
 	if !slices.Contains(args, "--sentinel") {
-		config = "appendonly yes\nappendfsync no\n" + config
+		config = "appendonly yes\nappendfsync always\n" + config
 	}
 	harness.Must(t, os.WriteFile(file, fmt.Appendf(nil, "%s %d\nbind 127.0.0.1\ndir %q\n%s\n", portSetting, port, dir, config), 0o600))
 	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), append([]string{file}, args...)...) //nolint:gosec // the tests choose the arguments
@@ -139,6 +139,9 @@ func TestRedisCluster(t *testing.T) {
 	roundTrip(t, tr)
 	bus, seen := listen(t, tr, "#", subscribe.Group("unordered"))
 	seen.WaitFor(t, harness.PublishRange(t, bus, "user.created", 10, 20))
+	for _, addr := range addrs {
+		harness.Must(t, redisClient(t, "redis://"+addr).ConfigSet(t.Context(), "appendfsync", "no").Err())
+	}
 	wantNote(t, bus, "appendfsync no")
 }
 

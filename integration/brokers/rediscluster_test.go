@@ -36,7 +36,7 @@ func shardedRedisCluster(t *testing.T, n, shards int) (nodes []redisNode) {
 	ctx := t.Context()
 	for i := range n {
 		bus := testenv.FreePort(t)
-		server := testenv.StartRedis(t, "appendfsync=no", "cluster-enabled=yes", fmt.Sprint("cluster-port=", bus))
+		server := testenv.StartRedis(t, "cluster-enabled=yes", fmt.Sprint("cluster-port=", bus))
 		client := redisClient(t, server.DSN)
 		nodes = append(nodes, redisNode{server, client, client.ClusterMyID(ctx).Val()})
 		if i < shards {

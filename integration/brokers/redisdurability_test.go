@@ -5,7 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os/exec"
+	"path/filepath"
+	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,21 +25,26 @@ import (
 )
 
 const (
-	stockRedis    = "appendonly no"
+	stockRedis    = "appendonly no\nappendfsync everysec"
+	hiddenConfig  = "\nrename-command CONFIG \"\""
+	hostedRedis   = stockRedis + "\nrepl-diskless-sync-delay 0" + hiddenConfig
 	evictingRedis = "maxmemory 1gb\nmaxmemory-policy allkeys-lru"
 )
 
 func TestRedisStartRefusesServerThatLosesMessages(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ server, refusal string }{
-		"stock":                {stockRedis, "appendonly yes"},
-		"evicting":             {evictingRedis, "noeviction"},
-		"stock without CONFIG": {stockRedis + "\nrename-command CONFIG \"\"", "Config.AllowLoss"},
-		"without CONFIG":       {`rename-command CONFIG ""`, ""},
-		"without INFO":         {`rename-command INFO ""`, "without INFO"},
-		"without WAIT":         {`rename-command WAIT ""`, ""},
-		"no memory limit":      {"maxmemory-policy allkeys-lru", ""},
-		"volatile policy":      {"maxmemory 1gb\nmaxmemory-policy volatile-lru", ""},
+		"stock":                   {stockRedis, "`redis-server --appendonly yes --appendfsync always`"},
+		"flushing each second":    {"appendfsync everysec", "`redis-server --appendfsync always`"},
+		"not flushing in rewrite": {"no-appendfsync-on-rewrite yes", "--no-appendfsync-on-rewrite no"},
+		"evicting":                {evictingRedis, "--maxmemory-policy noeviction"},
+		"evicting without CONFIG": {evictingRedis + hiddenConfig, "--maxmemory-policy noeviction"},
+		"no memory limit":         {"maxmemory-policy allkeys-lru", "--maxmemory-policy noeviction"},
+		"stock without CONFIG":    {hostedRedis, "Config.AllowLoss"},
+		"without CONFIG":          {hiddenConfig, ""},
+		"without INFO":            {`rename-command INFO ""`, "without INFO"},
+		"without WAIT":            {`rename-command WAIT ""`, ""},
+		"volatile policy":         {"maxmemory 1gb\nmaxmemory-policy volatile-lru", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -49,10 +58,68 @@ func TestRedisStartRefusesServerThatLosesMessages(t *testing.T) {
 	}
 }
 
+// A primary that restarts empty also empties its replica.
+func TestRedisReplicaIsNoSubstituteForTheAppendOnlyFile(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", stockRedis)
+	redisReplica(t, addr, 1)
+	for _, replicas := range []int{0, 1} {
+		wantRefusal(t, redis.New(redis.Config{URL: "redis://" + addr, Replicas: replicas}), "--appendonly yes --appendfsync always")
+	}
+}
+
+func TestRedisIsAcceptedAfterTheCommandOfItsRefusal(t *testing.T) {
+	t.Parallel()
+	url := "redis://" + runRedis(t, "port", stockRedis+"\nno-appendfsync-on-rewrite yes\n"+evictingRedis)
+	refusal := closing(t, redis.New(redis.Config{URL: url})).Verify(t.Context())
+	command := regexp.MustCompile("`redis-cli (.*?)`").FindStringSubmatch(fmt.Sprint(refusal))
+	if command == nil {
+		t.Fatalf("Verify returned %v", refusal)
+	}
+	run(t, "", "redis-cli", append([]string{"-u", url}, strings.Fields(command[1])...)...)
+	roundTrip(t, redis.New(redis.Config{URL: url, RefreshInterval: refresh}))
+}
+
+// Upstash's policy also evicts keys that do not expire.
+func TestRedisRefusesAnUnknownEvictionPolicy(t *testing.T) {
+	t.Parallel()
+	addr := runRedis(t, "port", "maxmemory-policy volatile-random"+hiddenConfig)
+	dial := func(_ context.Context, kind, addr string) (net.Conn, error) {
+		// A reply must keep its length, so the name of the next field gives way.
+		return rewriter{":volatile-random\r\nallo", ":optimistic-volatile\r\n"}.Dial(kind, addr)
+	}
+	wantRefusal(t, redis.New(redis.Config{Options: &goredis.UniversalOptions{Addrs: []string{addr}, Dialer: dial}}), "maxmemory-policy optimistic-volatile;")
+}
+
+func TestRedisBackupHoldsUpNoSend(t *testing.T) {
+	t.Parallel()
+	url := "redis://" + runRedis(t, "port", "repl-diskless-sync-delay 0")
+	run(t, "", "redis-cli", "-u", url, "--rdb", filepath.Join(t.TempDir(), "backup.rdb"))
+	if backlog := redisClient(t, url).InfoMap(t.Context()).Item("Replication", "repl_backlog_active"); backlog != "1" {
+		t.Fatalf("after the backup, repl_backlog_active is %q", backlog)
+	}
+	harness.Must(t, redisSend(t, closing(t, redis.New(redis.Config{URL: url})), "at the first attempt"))
+}
+
+func TestRedisWaitsForNoListenerThatNeverAcknowledges(t *testing.T) {
+	t.Parallel()
+	// Only a copy from the disk starts the stream of commands without an acknowledgement.
+	url := "redis://" + runRedis(t, "port", "repl-diskless-sync no")
+	listener := exec.CommandContext(t.Context(), testenv.Program(t, "redis-cli"), "-u", url, "--replica") //nolint:gosec // the test chooses the arguments
+	harness.Must(t, listener.Start())
+	t.Cleanup(func() { _ = listener.Wait() })
+	client := redisClient(t, url)
+	testwait.Eventually(t, "INFO lists the listener", func() bool {
+		return strings.Contains(client.InfoMap(t.Context()).Item("Replication", "slave0"), "port=0,state=online,offset=0,")
+	})
+	harness.Must(t, redisSend(t, closing(t, redis.New(redis.Config{URL: url})), "at the first attempt"))
+}
+
 func TestRedisKillLosesNothing(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	server := testenv.StartRedis(t, "appendfsync=everysec") // the default
+	server := testenv.StartRedis(t)
 	tr := closing(t, redis.New(redis.Config{URL: server.DSN, RefreshInterval: refresh}))
 	publisher := harness.Start(t, newBus(t, tr))
 	want := harness.PublishRange(t, publisher, "order.placed", 0, 100)
@@ -63,10 +130,33 @@ func TestRedisKillLosesNothing(t *testing.T) {
 	seen.WaitFor(t, want)
 }
 
+func TestRedisKillDuringSendsLosesNoConfirmedMessage(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	server := testenv.StartRedis(t)
+	tr := closing(t, redis.New(redis.Config{URL: server.DSN}))
+	harness.Must(t, tr.Verify(t.Context()))
+	var confirmed harness.Journal
+	var senders sync.WaitGroup
+	for sender := range 8 {
+		senders.Go(func() {
+			for i := 0; redisSend(t, tr, fmt.Sprint(sender, "-", i)) == nil; i++ {
+				confirmed.Add(fmt.Sprint(sender, "-", i))
+			}
+		})
+	}
+	confirmed.Wait(t, 100)
+	harness.Must(t, server.Kill())
+	senders.Wait()
+	harness.Must(t, server.Start(t.Context()))
+	_, seen := listen(t, closing(t, redis.New(redis.Config{URL: server.DSN})), "order.placed")
+	seen.WaitFor(t, confirmed.Entries())
+}
+
 // A server reports that it has no append-only file while it reads that file.
 func TestRedisIsNotRefusedWhileLoading(t *testing.T) {
 	t.Parallel()
-	addr := runRedis(t, "port", stockRedis)
+	addr := runRedis(t, "port", hostedRedis)
 	dial := func(_ context.Context, kind, addr string) (net.Conn, error) {
 		return rewriter{"\nloading:0", "\nloading:1"}.Dial(kind, addr)
 	}
@@ -80,7 +170,7 @@ func TestRedisIsNotRefusedWhileLoading(t *testing.T) {
 func TestRedisFailoverLosesNothing(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	primary := testenv.StartRedis(t, "appendonly=no")
+	primary := testenv.StartRedis(t)
 	link := testenv.NewHole(t, primary.Addr)
 	replica := redisReplica(t, link.Addr, 1)
 	var current atomic.Pointer[string]
@@ -179,7 +269,7 @@ func TestRedisClusterWaitsForItsReplica(t *testing.T) {
 	primary, replica := nodes[0], nodes[1]
 	harness.Must(t, primary.client.ConfigSet(t.Context(), "repl-diskless-sync-delay", "0").Err())
 	harness.Must(t, replica.client.ClusterReplicate(t.Context(), primary.id).Err())
-	testwait.Eventually(t, "the replica is online", func() bool { return primary.client.Wait(t.Context(), 1, refresh).Val() == 1 })
+	waitRedisReplicas(t, primary.client, 1)
 	tr := redisInCluster(t, 0, nodes...)
 	send(t, tr, "order.placed", "replicated")
 	harness.Must(t, replica.client.Do(t.Context(), "client", "pause", time.Hour.Milliseconds(), "write").Err())
@@ -226,7 +316,7 @@ func TestRedisSenderNeedsInfo(t *testing.T) {
 func TestRedisServiceStartsWhileTheReplicaIsGone(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	addr := runRedis(t, "port", stockRedis)
+	addr := runRedis(t, "port", hostedRedis)
 	client := redisClient(t, "redis://"+addr)
 	harness.Must(t, redisReplica(t, addr, 1).Kill())
 	testwait.Eventually(t, "the replica has left", func() bool { return client.InfoMap(t.Context()).Item("Replication", "connected_slaves") == "0" })
@@ -245,20 +335,23 @@ func TestRedisShardsAreCheckedOneByOne(t *testing.T) {
 	for _, node := range nodes {
 		harness.Must(t, node.client.Do(t.Context(), "config", "set", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru").Err())
 		wantRefusal(t, redis.New(cfg), "noeviction")
-		harness.Must(t, node.client.ConfigSet(t.Context(), "maxmemory", "0").Err())
+		harness.Must(t, node.client.ConfigSet(t.Context(), "maxmemory-policy", "noeviction").Err())
+		harness.Must(t, node.client.ConfigSet(t.Context(), "appendfsync", "everysec").Err())
+		wantRefusal(t, redis.New(cfg), "appendfsync everysec")
+		harness.Must(t, node.client.ConfigSet(t.Context(), "appendfsync", "always").Err())
 	}
 }
 
 // BenchmarkRedisReplica shows the cost of waiting for a replica, which AllowLoss turns off.
 func BenchmarkRedisReplica(b *testing.B) {
 	for _, replicas := range []int{0, 1} {
-		settings := []string{"appendfsync=everysec", "repl-diskless-sync-delay=0", "save=''"}
+		settings := []string{"repl-diskless-sync-delay=0", "save=''"}
 		primary := testenv.StartRedis(b, settings...)
 		client := goredis.NewClient(&goredis.Options{Addr: primary.Addr})
 		b.Cleanup(func() { _ = client.Close() })
 		if replicas > 0 {
 			testenv.StartRedis(b, append(settings, "replicaof="+strings.Replace(primary.Addr, ":", " ", 1))...)
-			testwait.Eventually(b, "the replica is online", func() bool { return client.Wait(b.Context(), 1, refresh).Val() == 1 })
+			waitRedisReplicas(b, client, 1)
 		}
 		for _, allowLoss := range []bool{true, false} {
 			b.Run(fmt.Sprintf("replicas=%d/AllowLoss=%t", replicas, allowLoss), func(b *testing.B) {

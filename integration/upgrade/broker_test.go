@@ -184,7 +184,7 @@ func startNATS(t *testing.T) (service.Broker, func() brokerState) {
 
 func startRedis(t *testing.T) (service.Broker, func() brokerState) {
 	t.Helper()
-	node := testenv.StartRedis(t, "appendfsync=no")
+	node := testenv.StartRedis(t)
 	client := goredis.NewClient(&goredis.Options{Addr: node.Addr, ReadTimeout: testwait.Timeout})
 	t.Cleanup(func() { must(t, client.Close()) })
 	return service.Broker{Kind: "redis", Address: node.DSN}, func() (s brokerState) {

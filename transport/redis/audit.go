@@ -43,25 +43,23 @@ func (t *Transport) unsafeSettings(ctx context.Context) (risks []string, _ error
 		return nil, err
 	}
 	t.readSizeLimit(ctx)
-	if info.evictsStreams() {
-		risks = append(risks, "Redis can evict streams with maxmemory-policy "+info["maxmemory_policy"]+"; set it to noeviction")
-	}
 	if risk := t.replicationRisk(info); risk != "" {
 		risks = append(risks, risk)
-	}
-	if info["aof_enabled"] == "0" {
-		return append(risks, "Redis loses messages in a crash because appendonly is off; turn it on"), nil
 	}
 	node, err := t.primary(ctx)
 	if err != nil {
 		return risks, err
 	}
-	settings, err := node.ConfigGet(ctx, "appendfsync").Result()
-	if commandDenied(err) {
-		return append(risks, "Redis denies CONFIG GET, so it is unknown whether appendfsync is always"), nil
+	shown, err := readSettings(ctx, node, info)
+	for _, r := range shown.unmet() {
+		risks = append(risks, fmt.Sprintf("Redis can lose confirmed messages with %s %s; set it to %s", r.name, shown[r.name], r.safe[0]))
 	}
-	if mode := settings["appendfsync"]; err == nil && mode != "always" {
-		risks = append(risks, "Redis loses the latest messages in a power failure with appendfsync "+mode+"; set it to always")
+	switch {
+	case err != nil:
+	case shown[appendOnly] == "" && info["aof_enabled"] == "0":
+		risks = append(risks, "Redis loses messages in a crash because appendonly is off; turn it on")
+	case shown[appendFsync] == "":
+		risks = append(risks, "Redis denies CONFIG GET, so it is unknown whether appendfsync is always")
 	}
 	return risks, err
 }

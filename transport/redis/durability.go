@@ -3,6 +3,8 @@ package redis
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -11,36 +13,115 @@ import (
 const (
 	acceptLoss = "or set Config.AllowLoss if messages may be lost"
 	needsInfo  = "without INFO, a sender sees neither the replicas nor the settings that lose messages; grant +info and +wait, " + acceptLoss
+
+	appendOnly     = "appendonly"
+	appendFsync    = "appendfsync"
+	rewriteNoFsync = "no-appendfsync-on-rewrite"
+	evictionPolicy = "maxmemory-policy"
 )
 
 var (
 	errLoading     = errors.New("the server is loading its data")
 	errReplicaGone = errors.New("the server has lost its replica, and would lose messages in a crash; " +
-		"connect a replica, set appendonly yes, " + acceptLoss)
+		"connect a replica, set appendonly yes and appendfsync always, " + acceptLoss)
 	errNoInfo   = setupError(needsInfo)
 	errVolatile = setupError("the server loses messages in a crash, because it has neither an append-only file nor a replica; " +
-		"set appendonly yes, add a replica, " + acceptLoss)
+		"set appendonly yes and appendfsync always, add a replica, " + acceptLoss)
 )
+
+// A requirement lists the values of a setting with which Redis keeps what it has confirmed.
+type requirement struct {
+	name string
+	safe []string // the first is the one to advise
+}
+
+func requirements() []requirement {
+	return []requirement{
+		// A replica is no substitute: a primary that restarts empty also empties its replicas.
+		{appendOnly, []string{"yes"}},
+		// With everysec, a write is confirmed from memory while the previous flush lasts.
+		{appendFsync, []string{"always"}},
+		{rewriteNoFsync, []string{"no"}},
+		// These evict only keys that expire, which streams do not.
+		{evictionPolicy, []string{"noeviction", "volatile-lru", "volatile-lfu", "volatile-lrm", "volatile-random", "volatile-ttl"}},
+	}
+}
+
+// settings holds the values that a server shows, by name. A hosted server may hide any of them.
+type settings map[string]string
+
+// readSettings returns the settings of the requirements. info describes the same node.
+func readSettings(ctx context.Context, node *goredis.Client, info serverInfo) (settings, error) {
+	shown := settings{evictionPolicy: info["maxmemory_policy"]}
+	for _, r := range requirements() {
+		if shown[r.name] != "" {
+			continue
+		}
+		values, err := node.ConfigGet(ctx, r.name).Result()
+		if refusal, refused := refusalOf(err); refused && (refusal.code == "" || !refusal.transient) {
+			break // hosted servers have no common code for a hidden command
+		}
+		if err != nil {
+			return shown, err
+		}
+		shown[r.name] = values[r.name]
+	}
+	return shown, nil
+}
+
+// unmet returns the requirements whose setting is shown with another value.
+func (s settings) unmet() []requirement {
+	return slices.DeleteFunc(requirements(), func(r requirement) bool { return s[r.name] == "" || slices.Contains(r.safe, s[r.name]) })
+}
+
+// refusal returns an error with the commands that meet all requirements, or nil if they are met.
+func (s settings) refusal() error {
+	var found, arguments, options []string
+	for _, r := range s.unmet() {
+		found = append(found, r.name+" "+s[r.name])
+		arguments = append(arguments, r.name+" "+r.safe[0])
+		options = append(options, "--"+r.name+" "+r.safe[0])
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	// A server that is restarted with appendonly yes can start empty, because it ignores its snapshot.
+	return setupError(fmt.Sprintf("the server can lose confirmed messages with %s; run `redis-cli CONFIG SET %s`, "+
+		"and from then on start it with `redis-server %s`, %s",
+		strings.Join(found, " and "), strings.Join(arguments, " "), strings.Join(options, " "), acceptLoss))
+}
 
 // verifyDurability refuses servers that lose confirmed messages. info describes the primary.
 func (t *Transport) verifyDurability(ctx context.Context, info serverInfo) error {
 	if t.cfg.AllowLoss {
 		return nil
 	}
-	if err := t.checkDurability(info); err != nil || !t.cfg.Sharded {
+	node, err := t.primary(ctx)
+	if err != nil {
+		return err
+	}
+	if err := t.checkDurability(ctx, node, info); err != nil || !t.cfg.Sharded {
 		return err
 	}
 	return t.client.(*goredis.ClusterClient).ForEachMaster(ctx, func(ctx context.Context, node *goredis.Client) error {
-		text, _ := node.Info(ctx).Result() // a shard that is down must not hold up the others
-		return t.checkDurability(parseInfo(text))
+		text, err := node.Info(ctx).Result()
+		if _, answered := refusalOf(err); err != nil && !answered {
+			return nil // a shard that is down must not hold up the others
+		}
+		return t.checkDurability(ctx, node, parseInfo(text))
 	})
 }
 
-// checkDurability accepts a setting that the server leaves out.
-func (t *Transport) checkDurability(info serverInfo) error {
+// checkDurability judges a server that hides its append-only file from CONFIG by INFO, where a replica will do.
+func (t *Transport) checkDurability(ctx context.Context, node *goredis.Client, info serverInfo) error {
+	shown, err := readSettings(ctx, node, info)
+	if err != nil {
+		return err
+	}
+	if err := shown.refusal(); err != nil || shown[appendOnly] != "" {
+		return err
+	}
 	switch {
-	case info.evictsStreams():
-		return setupError("the server can evict streams with maxmemory-policy " + info["maxmemory_policy"] + "; set it to noeviction, " + acceptLoss)
 	case info["aof_enabled"] != "0", t.cfg.Replicas > 0, info.onlineReplicas() > 0:
 		return nil
 	case info["loading"] == "1": // the append-only file is off while it is read
@@ -49,30 +130,4 @@ func (t *Transport) checkDurability(info serverInfo) error {
 		return errReplicaGone
 	}
 	return errVolatile
-}
-
-// serverInfo is the reply to INFO.
-type serverInfo map[string]string
-
-func parseInfo(text string) serverInfo {
-	info := serverInfo{}
-	for line := range strings.Lines(text) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		info[name] = value
-	}
-	return info
-}
-
-func (i serverInfo) evictsStreams() bool {
-	return strings.HasPrefix(i["maxmemory_policy"], "allkeys") && i["maxmemory"] != "0"
-}
-
-// onlineReplicas leaves out those that are still copying the data, and so acknowledge nothing.
-func (i serverInfo) onlineReplicas() (n int) {
-	for name, value := range i {
-		if strings.HasPrefix(name, "slave") && strings.Contains(value, "state=online") {
-			n++
-		}
-	}
-	return n
 }

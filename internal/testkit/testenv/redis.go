@@ -24,7 +24,7 @@ func redis() Kind {
 		dsn:     redisURL,
 		process: redisProcess,
 		durable: []string{"appendonly=yes", "appendfsync=always"},
-		fast:    []string{"save=''", "appendonly=yes", "appendfsync=no"},
+		fast:    []string{"save=''", "appendonly=yes", "appendfsync=always"}, // a bus refuses less
 	}
 }
 
