@@ -1,12 +1,16 @@
 package brokers
 
 import (
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/nats"
@@ -76,5 +80,40 @@ func TestNATSReplicasFitTheCluster(t *testing.T) {
 	t.Run("a single server has room for one copy", func(t *testing.T) {
 		t.Parallel()
 		wantNATSReplicas(t, nats.Config{URL: configureNATS(t, natsAccount("max_file: 2MB")).ClientURL(), MaxBytes: 1 << 20}, 1)
+	})
+	t.Run("a single leaf node has room for one copy", func(t *testing.T) {
+		t.Parallel()
+		port := testenv.FreePort(t)
+		hub := startNATS(t, func(o *server.Options) {
+			o.JetStream = false
+			o.LeafNode = server.LeafNodeOpts{Host: "127.0.0.1", Port: port}
+		})
+		leaf := configureNATS(t, natsAccount("max_file: 2MB")+fmt.Sprintf("\nleafnodes { remotes: [{url: \"nats://127.0.0.1:%d\", account: A}] }", port))
+		testwait.Eventually(t, "the leaf node is connected", func() bool { return hub.NumLeafNodes() == 1 })
+		if natsClient(t, leaf.ClientURL()).Conn().ConnectedClusterName() == "" {
+			t.Fatal("the leaf node names no cluster")
+		}
+		roundTrip(t, wantNATSReplicas(t, nats.Config{URL: leaf.ClientURL(), MaxBytes: 1 << 20}, 1))
+	})
+	t.Run("a cluster has room for one copy", func(t *testing.T) {
+		t.Parallel()
+		nodes := startNATSCluster(t)
+		for _, node := range nodes {
+			harness.Must(t, node.GlobalAccount().UpdateJetStreamLimits(map[string]server.JetStreamAccountLimits{
+				"": {MaxMemory: -1, MaxStore: 2 << 20, MaxStreams: -1, MaxConsumers: -1, MaxAckPending: -1},
+			}))
+		}
+		tr := closing(t, nats.New(nats.Config{URL: nodes.url(), MaxBytes: 1 << 20}))
+		var err error
+		testwait.Eventually(t, "the cluster answers", func() bool {
+			err = tr.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"order.placed"}})
+			return !errors.Is(err, transport.ErrUnavailable)
+		})
+		if err == nil || !strings.Contains(err.Error(), "counts each replica") {
+			t.Errorf("Declare returned %v", err)
+		}
+		if _, err := natsClient(t, nodes.url()).Stream(t.Context(), "gocap"); !errors.Is(err, jetstream.ErrStreamNotFound) {
+			t.Errorf("the lookup of the stream returned %v", err)
+		}
 	})
 }
