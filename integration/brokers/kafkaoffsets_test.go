@@ -1,11 +1,16 @@
 package brokers
 
 import (
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -26,11 +31,12 @@ type stoppedService struct {
 	first []string
 }
 
-func newStoppedService(t *testing.T) *stoppedService {
+func newStoppedService(t *testing.T, opts ...kgo.Opt) *stoppedService {
 	t.Helper()
 	testenv.Slow(t)
 	s := &stoppedService{store: newStore()}
 	s.cfg, s.admin = kafkaConfig(t)
+	s.cfg.Options = opts
 	s.cfg.Partitions = 1 // so a message is handled only after all earlier ones have arrived
 	bus := s.start(t)
 	s.first = harness.PublishRange(t, bus, "order.placed", 0, 20)
@@ -86,6 +92,82 @@ func TestKafkaGroupResumesAfterItsOffsetsHaveExpired(t *testing.T) {
 	bus := s.start(t)
 	wantHealthy(t, bus)
 	s.wantEffects(t, bus, append(s.first, "meanwhile"))
+}
+
+// withoutTopicIDs limits a client to the requests of Kafka 2.7, whose answers have no topic ids.
+func withoutTopicIDs() kgo.Opt { return kgo.MaxVersions(kversion.V2_7_0()) }
+
+// produceAt writes messages with a time of the producer's choice.
+func produceAt(t *testing.T, cfg kafka.Config, at time.Time, texts ...string) {
+	t.Helper()
+	client := kafkaClient(t, cfg.Brokers)
+	for _, text := range texts {
+		record := &kgo.Record{Topic: cfg.Prefix + "order.placed", Value: fmt.Appendf(nil, "%q", text), Timestamp: at}
+		harness.Must(t, client.ProduceSync(t.Context(), record).FirstErr())
+	}
+}
+
+func TestKafkaGroupResumesWithoutTopicIDs(t *testing.T) {
+	t.Parallel()
+	for _, trimmed := range []int64{0, 5} {
+		t.Run(fmt.Sprint(trimmed, " records are deleted"), func(t *testing.T) {
+			t.Parallel()
+			s := newStoppedService(t, withoutTopicIDs())
+			s.expireOffsets(t)
+			deleted, err := s.admin.DeleteRecords(t.Context(), kafkaOffset(s.cfg.Prefix+"order.placed", trimmed, -1))
+			harness.Must(t, errors.Join(err, deleted.Error()))
+			produceAt(t, s.cfg, time.Now().Add(-time.Hour), "backdated")
+			bus := s.start(t)
+			wantHealthy(t, bus)
+			s.wantEffects(t, bus, append(s.first, "backdated"))
+		})
+	}
+}
+
+func TestKafkaGroupResumesAfterItsTopicHasGotAnID(t *testing.T) {
+	t.Parallel()
+	s := newStoppedService(t, withoutTopicIDs())
+	s.expireOffsets(t)
+	s.cfg.Options = nil
+	bus := s.start(t)
+	wantHealthy(t, bus)
+	s.wantEffects(t, bus, s.first)
+}
+
+// The new topic is longer than the recorded offset, and its records are older than the record.
+func TestKafkaGroupSkipsNothingInANewTopicWithoutAnID(t *testing.T) {
+	t.Parallel()
+	s := newStoppedService(t, withoutTopicIDs())
+	s.expireOffsets(t)
+	_, err := s.admin.DeleteTopic(t.Context(), s.cfg.Prefix+"order.placed")
+	harness.Must(t, err)
+	testwait.Eventually(t, "the topic is created again", func() bool {
+		_, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, s.cfg.Prefix+"order.placed")
+		return err == nil
+	})
+	var later []string
+	for i := range 30 {
+		later = append(later, fmt.Sprint("later ", i))
+	}
+	produceAt(t, s.cfg, time.Now().Add(-time.Hour), later...)
+	s.wantEffects(t, s.start(t), append(later, s.first...))
+}
+
+// A commit without an epoch that is beyond the log is a truncation that Kafka cannot locate.
+func TestKafkaGroupRepeatsNothingAfterAnUnlocatedTruncation(t *testing.T) {
+	t.Parallel()
+	for name, opts := range map[string][]kgo.Opt{"with topic ids": nil, "without topic ids": {withoutTopicIDs()}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newStoppedService(t, opts...)
+			beyond := kafkaOffset(s.cfg.Prefix+"order.placed", 30, -1)
+			testwait.Eventually(t, "the offset is committed", func() bool { return s.admin.CommitAllOffsets(t.Context(), s.group(), beyond) == nil })
+			produceAt(t, s.cfg, time.Now(), "since")
+			bus := s.start(t)
+			wantReason(t, bus, "truncated partition 0")
+			s.wantEffects(t, bus, append(s.first, "since"))
+		})
+	}
 }
 
 func TestKafkaGroupObeysAResetOfItsOffsets(t *testing.T) {

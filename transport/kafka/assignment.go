@@ -65,7 +65,7 @@ func (m *member) assigned(ctx context.Context, offsets groupOffsets) (_ groupOff
 }
 
 // accept appends the records of a fetch that are to be delivered.
-func (m *member) accept(ctx context.Context, records []record, fetched kgo.FetchTopicPartition) []record {
+func (m *member) accept(ctx context.Context, records []record, fetched kgo.FetchTopicPartition) ([]record, error) {
 	p, first := partition{fetched.Topic, fetched.Partition}, fetched.Records[0]
 	m.mu.Lock()
 	a := m.assignments[p]
@@ -75,8 +75,8 @@ func (m *member) accept(ctx context.Context, records []record, fetched kgo.Fetch
 	expected := a.next
 	m.mu.Unlock()
 	if expected.Offset >= 0 && (first.Offset < expected.Offset || first.LeaderEpoch >= 0 && first.LeaderEpoch < expected.Epoch) {
-		m.truncated(ctx, p, first.Offset) // franz-go resets a commit beyond the log without an error
-		return records
+		// franz-go resets a commit beyond the log without an error.
+		return records, m.truncated(ctx, truncation{partition: p, from: expected.Offset, to: first.Offset, reset: true})
 	}
 	if position := max(expected.Offset, m.watch.start(p)); position >= 0 && position < min(first.Offset, fetched.LogStartOffset) {
 		m.auditor.Lost(ctx, "%s", m.watch.deletedRecords(p.topic))
@@ -98,21 +98,7 @@ func (m *member) accept(ctx context.Context, records []record, fetched kgo.Fetch
 		}
 	}
 	m.passMarker(a)
-	return records
-}
-
-// truncated reports that a log has lost its end, and continues at the offset where it diverges.
-// It moves the group's commit back, because later offsets now belong to other records.
-func (m *member) truncated(ctx context.Context, p partition, offset int64) {
-	m.auditor.Lost(ctx, "Kafka truncated partition %d of topic %s at offset %d, and has lost the later records", p.index, p.topic, offset)
-	at := kgo.EpochOffset{Epoch: -1, Offset: offset}
-	m.mu.Lock()
-	if a := m.assignments[p]; a != nil && a.acked < a.delivered {
-		at.Offset = min(offset, a.acked)
-	}
-	m.assign(p, at)
-	m.mu.Unlock()
-	m.consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.index: at}})
+	return records, nil
 }
 
 // ack marks offsets for the next commit, unless their assignment has ended.

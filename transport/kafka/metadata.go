@@ -16,6 +16,15 @@ import (
 // The timestamps with which ListOffsets asks for the bounds of a log.
 const logStart, logEnd = -2, -1
 
+// anyTime is the timestamp with which ListOffsets asks for the oldest record.
+const anyTime = 0
+
+// A stamp is the offset of a record with its time in Unix milliseconds. It is a stored format.
+type stamp struct {
+	Offset int64 `json:"offset"`
+	Time   int64 `json:"time"`
+}
+
 type partition struct {
 	topic string
 	index int32
@@ -74,7 +83,22 @@ func (t *Transport) describe(ctx context.Context, names []string) ([]topicInfo, 
 }
 
 // listOffsets returns logStart or logEnd of the partitions whose leader answers.
-func (t *Transport) listOffsets(ctx context.Context, topics []topicInfo, bound int64) (_ map[partition]int64, err error) {
+func (t *Transport) listOffsets(ctx context.Context, topics []topicInfo, bound int64) (map[partition]int64, error) {
+	stamps, err := t.listStamps(ctx, topics, bound)
+	offsets := make(map[partition]int64, len(stamps))
+	for p, s := range stamps {
+		offsets[p] = s.Offset
+	}
+	return offsets, err
+}
+
+func unlisted(p partition) error {
+	return fmt.Errorf("list the offsets of partition %d of topic %s: %w", p.index, p.topic, kerr.LeaderNotAvailable)
+}
+
+// listStamps returns the first record at or after a time, of the partitions whose leader answers.
+// The offset is negative if there is no such record.
+func (t *Transport) listStamps(ctx context.Context, topics []topicInfo, since int64) (_ map[partition]stamp, err error) {
 	request := kmsg.NewPtrListOffsetsRequest()
 	for _, topic := range topics {
 		wanted := kmsg.ListOffsetsRequestTopic{Topic: topic.name}
@@ -82,7 +106,7 @@ func (t *Transport) listOffsets(ctx context.Context, topics []topicInfo, bound i
 			if p.Leader >= 0 && topic.readable() {
 				one := kmsg.NewListOffsetsRequestTopicPartition()
 				one.Partition = p.Partition
-				one.Timestamp = bound
+				one.Timestamp = since
 				wanted.Partitions = append(wanted.Partitions, one)
 			}
 		}
@@ -90,9 +114,9 @@ func (t *Transport) listOffsets(ctx context.Context, topics []topicInfo, bound i
 			request.Topics = append(request.Topics, wanted)
 		}
 	}
-	offsets := map[partition]int64{}
+	stamps := map[partition]stamp{}
 	if len(request.Topics) == 0 {
-		return offsets, nil
+		return stamps, nil
 	}
 	for _, shard := range t.client.RequestSharded(ctx, request) {
 		response, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
@@ -103,12 +127,12 @@ func (t *Transport) listOffsets(ctx context.Context, topics []topicInfo, bound i
 		for _, topic := range response.Topics {
 			for _, p := range topic.Partitions {
 				if p.ErrorCode == 0 {
-					offsets[partition{topic.Topic, p.Partition}] = p.Offset
+					stamps[partition{topic.Topic, p.Partition}] = stamp{p.Offset, p.Timestamp}
 				}
 			}
 		}
 	}
-	return offsets, err
+	return stamps, err
 }
 
 // settings returns some settings of each topic or broker that exists, and the first error.

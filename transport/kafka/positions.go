@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,7 +20,8 @@ import (
 )
 
 // Kafka deletes the commits of a group that has had no member for offsets.retention.minutes. The transport
-// therefore copies them to Source.Positions, and commits them again before it joins the group.
+// therefore copies them to Source.Positions, and commits them again before it joins the group. The same
+// record tells a group where to resume after a truncation that Kafka cannot locate.
 
 // positions are the recorded commits of a group, by Kafka topic. They are a stored format.
 type positions map[string]topicPositions
@@ -33,14 +35,56 @@ type topicPositions struct {
 type position struct {
 	Offset int64 `json:"offset"`
 	Epoch  int32 `json:"epoch"`
+	// Seen is when the offset was first found within the log, in Unix milliseconds. Older releases leave it out.
+	Seen int64 `json:"seen,omitempty"`
+	// Oldest is the first record that the log had then. It stands in for the id of a topic that has none.
+	Oldest *stamp `json:"oldest,omitempty"`
 }
 
-// recordedID returns "" if the topic cannot be recognized.
+// noID is recorded for a topic without an id. Older releases would take "" for a match with any such topic.
+const noID = "none"
+
 func (i topicInfo) recordedID() string {
-	if i.err != nil || i.id == [16]byte{} {
-		return ""
+	if i.id == [16]byte{} {
+		return noID
 	}
 	return hex.EncodeToString(i.id[:])
+}
+
+// validIn returns the positions that are known to belong to a topic, and not to an earlier one of its name.
+func (t *Transport) validIn(ctx context.Context, topic topicInfo, recorded topicPositions) (map[int32]position, error) {
+	if !topic.readable() || recorded.ID != noID && recorded.ID != topic.recordedID() {
+		return nil, nil
+	}
+	if recorded.ID != noID {
+		return recorded.Commits, nil
+	}
+	oldest, err := t.listStamps(ctx, []topicInfo{topic}, anyTime)
+	if err != nil {
+		return nil, err
+	}
+	valid := map[int32]position{}
+	for _, p := range topic.partitions {
+		at, known := recorded.Commits[p.Partition]
+		first, listed := oldest[partition{topic.name, p.Partition}]
+		if known && !listed {
+			return nil, unlisted(partition{topic.name, p.Partition})
+		}
+		if known && at.isInLogFrom(first) {
+			valid[p.Partition] = at
+		}
+	}
+	return valid, nil
+}
+
+// isInLogFrom reports whether a log that begins with a record is the one of the position. If all records
+// that were read are deleted, it need not know: the group rightly starts at the oldest.
+func (p position) isInLogFrom(first stamp) bool {
+	if p.Oldest == nil || first.Offset < 0 {
+		return false
+	}
+	trimmed := first.Offset > p.Oldest.Offset && first.Time <= p.Seen
+	return first == *p.Oldest || trimmed
 }
 
 // Locate implements transport.Locator.
@@ -111,14 +155,21 @@ func (t *Transport) expiredCommits(ctx context.Context, src transport.Source) (k
 	}
 	missing := kadm.Offsets{}
 	for _, topic := range topics {
-		if recorded[topic.name].ID != topic.recordedID() {
+		expired := recorded[topic.name]
+		maps.DeleteFunc(expired.Commits, func(index int32, _ position) bool {
+			commit, found := commits.Lookup(topic.name, index)
+			return found && (commit.Err != nil || commit.At >= 0)
+		})
+		if len(expired.Commits) == 0 {
 			continue
 		}
-		for index, at := range recorded[topic.name].Commits {
-			if commit, found := commits.Lookup(topic.name, index); !found || commit.Err == nil && commit.At < 0 {
-				// checkPositions recognizes the transport's own commits by their metadata.
-				missing.Add(kadm.Offset{Topic: topic.name, Partition: index, At: at.Offset, LeaderEpoch: at.Epoch, Metadata: t.clientID() + "-restored"})
-			}
+		valid, err := t.validIn(ctx, topic, expired)
+		if err != nil {
+			return nil, err
+		}
+		for index, at := range valid {
+			// checkPositions recognizes the transport's own commits by their metadata.
+			missing.Add(kadm.Offset{Topic: topic.name, Partition: index, At: at.Offset, LeaderEpoch: at.Epoch, Metadata: t.clientID() + "-restored"})
 		}
 	}
 	return missing, nil
@@ -155,13 +206,13 @@ func (w *groupWatch) recordPositions(ctx context.Context, src transport.Source, 
 func positionsOf(topics []topicInfo, commits kadm.OffsetResponses) positions {
 	current := positions{}
 	for _, topic := range topics {
-		if topic.recordedID() == "" {
+		if topic.err != nil {
 			continue
 		}
 		p := topicPositions{ID: topic.recordedID(), Commits: map[int32]position{}}
 		for index, commit := range commits[topic.name] {
 			if commit.Err == nil && commit.At >= 0 {
-				p.Commits[index] = position{commit.At, commit.LeaderEpoch}
+				p.Commits[index] = position{Offset: commit.At, Epoch: commit.LeaderEpoch}
 			}
 		}
 		current[topic.name] = p
@@ -177,19 +228,38 @@ func (w *groupWatch) mergePositions(ctx context.Context, src transport.Source, t
 		return false, err
 	}
 	complete := true
-	ends, _ := w.transport.listOffsets(ctx, topics, logEnd) // a partition without an answer keeps its record
+	seen := time.Now().UnixMilli()
+	// A partition without an answer keeps its record.
+	ends, _ := w.transport.listOffsets(ctx, topics, logEnd)
+	withoutID := slices.DeleteFunc(slices.Clone(topics), func(topic topicInfo) bool { return topic.recordedID() != noID })
+	oldest, _ := w.transport.listStamps(ctx, withoutID, anyTime)
 	maps.DeleteFunc(recorded, func(name string, _ topicPositions) bool {
 		return len(commits[name]) == 0 && !slices.ContainsFunc(topics, func(topic topicInfo) bool { return topic.name == name })
 	})
 	for name, now := range current {
-		// The commits in a deleted topic can outlast it for a moment.
-		all := len(now.Commits)
-		maps.DeleteFunc(now.Commits, func(index int32, at position) bool { return at.Offset > ends[partition{name, index}] })
-		complete = complete && len(now.Commits) == all
 		before, known := recorded[name]
 		if known && before.ID != now.ID {
-			w.transport.auditor.Lost(ctx, "%s", w.deletedTopic(name))
+			if before.ID != noID && now.ID != noID { // otherwise the broker's version has changed
+				w.transport.auditor.Lost(ctx, "%s", w.deletedTopic(name))
+			}
 			before.Commits = nil
+		}
+		for index, at := range now.Commits {
+			first, listed := oldest[partition{name, index}]
+			// The commits in a deleted topic can outlast it for a moment.
+			if at.Offset > ends[partition{name, index}] || now.ID == noID && !listed {
+				delete(now.Commits, index)
+				complete = false
+				continue
+			}
+			at.Seen = seen
+			if last := before.Commits[index]; last.Offset == at.Offset && last.Seen > 0 {
+				at.Seen = last.Seen
+			}
+			if listed && first.Offset >= 0 {
+				at.Oldest = &first
+			}
+			now.Commits[index] = at
 		}
 		for index, at := range before.Commits {
 			if _, committed := now.Commits[index]; !committed {
