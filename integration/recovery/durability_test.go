@@ -131,7 +131,20 @@ func stockMariaDB(t *testing.T, settings ...string) (server *testenv.Server, dsn
 func TestMariaDBHasOnItsDiskWhatAMemberActsOn(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	server, dsn := stockMariaDB(t, "innodb-flush-log-at-timeout=2700", "innodb-stats-persistent=OFF")
+	for name, settings := range map[string][]string{
+		"without a binary log":                  nil,
+		"with a binary log of another database": {"log-bin=binlog", "sync-binlog=1", "binlog-do-db=other"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			wantOnDiskWhatAMemberActsOn(t, settings)
+		})
+	}
+}
+
+func wantOnDiskWhatAMemberActsOn(t *testing.T, settings []string) {
+	t.Helper()
+	server, dsn := stockMariaDB(t, append(settings, "innodb-flush-log-at-timeout=2700", "innodb-stats-persistent=OFF")...)
 	store := harness.OpenStore(t, "mariadb", dsn, 4)
 	db := store.DB()
 	harness.Must(t, store.Migrate(t.Context()))
@@ -180,6 +193,11 @@ func TestCrashesUnderLoadLoseNothingAndSendNoPhantom(t *testing.T) {
 	t.Run("stock mariadb", func(t *testing.T) {
 		t.Parallel()
 		server, dsn := stockMariaDB(t)
+		crashUnderLoad(t, server, harness.OpenStore(t, "mariadb", dsn, 0))
+	})
+	t.Run("mariadb with a binary log of another database", func(t *testing.T) {
+		t.Parallel()
+		server, dsn := stockMariaDB(t, "log-bin=binlog", "sync-binlog=1", "binlog-do-db=other")
 		crashUnderLoad(t, server, harness.OpenStore(t, "mariadb", dsn, 0))
 	})
 }

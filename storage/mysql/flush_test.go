@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
-// Without a binary log, a poll of the outbox reserves a connection for its flush. A plain wait for that
+// A poll of the outbox reserves a connection for its flush. A plain wait for that
 // would take one place in the queue, which the application's requests can starve.
 func TestOutboxPollUsesTheKeptConnectionOfAFullPool(t *testing.T) {
 	t.Parallel()

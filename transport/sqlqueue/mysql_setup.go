@@ -167,7 +167,7 @@ func (m *mysql) lockName() string {
 // checkServer also reads max_allowed_packet.
 func (m *mysql) checkServer(ctx context.Context) error {
 	rows, err := m.db.QueryContext(ctx, "SHOW VARIABLES WHERE Variable_name IN ('version', 'in_transaction', 'max_allowed_packet',"+
-		" 'autocommit', 'log_bin', 'binlog_format', 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog')")
+		" 'autocommit', 'binlog_format', 'tx_isolation', 'transaction_isolation', "+durable.InnoDBVariables+")")
 	if err != nil {
 		return err
 	}

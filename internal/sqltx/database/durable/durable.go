@@ -4,6 +4,7 @@ package durable
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -19,13 +20,23 @@ func PostgresUnless(allowLoss bool) string {
 	return Postgres
 }
 
+// InnoDBVariables lists, in SQL, the variables that LazyInnoDB needs.
+const InnoDBVariables = `'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog', 'binlog_storage_engine', 'aurora_version'`
+
 // LazyInnoDB returns the variables of MySQL or MariaDB that must be 1, and are not, for a confirmed commit to
 // survive a crash. No session can change them. values holds the server's variables by name.
 func LazyInnoDB(values map[string]string) (names []string) {
-	if flush := values["innodb_flush_log_at_trx_commit"]; flush == "0" || flush == "2" { // MariaDB's 3 is durable too
+	safe := []string{"1", "3"} // 3 is MariaDB's
+	_, aurora := values["aurora_version"]
+	if aurora { // from version 3, which is MySQL 8.0, 2 also waits for the cluster volume
+		safe = append(safe, "2")
+	}
+	if !slices.Contains(safe, values["innodb_flush_log_at_trx_commit"]) {
 		names = append(names, "innodb_flush_log_at_trx_commit")
 	}
-	if HasBinlog(values) && values["sync_binlog"] != "1" {
+	// Aurora lets nobody set sync_binlog, and a binary log within InnoDB ignores it.
+	syncsItself := aurora || strings.EqualFold(values["binlog_storage_engine"], "innodb")
+	if HasBinlog(values) && !syncsItself && values["sync_binlog"] != "1" {
 		names = append(names, "sync_binlog")
 	}
 	return names
