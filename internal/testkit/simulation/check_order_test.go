@@ -51,3 +51,17 @@ func (w *world) checkOrder(d *delivery) {
 		}
 	}
 }
+
+// checkBatchKeys verifies that the default order gives a batch handler without the inbox transaction one message of a key.
+func (h *handler) checkBatchKeys(c *call) {
+	if !h.sub.keepsOrder() || h.sub.ordered || h.sub.beginsTx {
+		return
+	}
+	keys := map[string]bool{}
+	for _, e := range c.entries {
+		if keys[e.msg.key] {
+			h.violateFor(e.delivery, repeatedEffect, "%v has another message of its key", c)
+		}
+		keys[e.msg.key] = e.msg.key != ""
+	}
+}

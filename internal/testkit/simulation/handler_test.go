@@ -37,6 +37,9 @@ func (h *handler) subscriptionWith(sc *scenario, options []option, mw []subscrib
 	for _, o := range options {
 		opts = append(opts, o.value)
 	}
+	if sc.needsRetryInterval(h.sub) {
+		opts = append(opts, subscribe.FailedRetryInterval(retryInterval))
+	}
 	if sc.needsTopicAsName(h.sub) {
 		opts = append(opts, subscribe.Name(h.sub.topic))
 	}

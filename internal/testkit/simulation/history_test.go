@@ -63,6 +63,8 @@ type history struct {
 	firedTimers   []transport.Message // A negative retention deletes their rows.
 	sentTicks     []string            // their scheduled times, for the same reason
 	workersChange workersChange
+	endless       endlessJob
+	postponing    bool // failure callbacks are postponed
 	ticksPaused   time.Duration
 	interruptions []interruption
 	processedKeys map[string]bool // of txTracker

@@ -102,7 +102,7 @@ func (p *process) options() cap.Options {
 		FailedThresholdCallback: p.recordCallback,
 		DefaultGroupName:        defaultGroup,
 		FailedRetryCount:        defaultAttempts,
-		FailedRetryInterval:     2 * time.Second,
+		FailedRetryInterval:     retryInterval,
 		ImmediateRetries:        p.immediateRetries,
 		FallbackWindow:          p.lease,
 		PollInterval:            pollInterval,
@@ -169,6 +169,13 @@ func (p *process) options() cap.Options {
 	}
 	if p.deadlocks {
 		opts.Subscriptions = append(opts.Subscriptions, p.counterSubscription())
+	}
+	if p.keyRetries {
+		opts.FailedRetryInterval = 0
+		opts.Subscriptions = append(opts.Subscriptions, p.retriedSubscription())
+	}
+	if p.killedStops {
+		opts.Subscriptions = append(opts.Subscriptions, p.endlessSubscription())
 	}
 	if p.longJobs {
 		opts.Subscriptions = append(opts.Subscriptions, p.jobSubscriptions()...)

@@ -53,7 +53,8 @@ func (p *process) recordOutcomes(outcomes []storage.Outcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range outcomes {
-		if r := p.rows[o.ID]; r != nil {
+		keepsAttempts := o.Kind == storage.Retry && o.Error == "" && o.After == storage.HoldFor(true) // of a row that holds a place
+		if r := p.rows[o.ID]; r != nil && !keepsAttempts {
 			s := p.subscriptionNamed(r.Subscriber)
 			p.outcomes[s] = append(p.outcomes[s], outcome{o, p.now(), p})
 			p.tracef("instance %d: %s, message %s: outcome %d, attempt %d, %.100q", p.instance, r.Subscriber, r.MessageID, o.Kind, o.Attempt, o.Error)
@@ -78,9 +79,12 @@ func (p *process) recordVisit(ctx context.Context, info cap.Info) (context.Conte
 	}
 }
 
-func (p *process) recordCallback(_ context.Context, info cap.FailedInfo) {
+func (p *process) recordCallback(ctx context.Context, info cap.FailedInfo) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.postponing && cap.PostponeCallback(ctx) {
+		return
+	}
 	if d := p.deliveryTo(p.subscriptionNamed(info.Subscriber), p.byID[info.Message.ID]); d != nil && !p.dead.Load() {
 		d.callbacks++
 	}
@@ -106,6 +110,7 @@ func (h *handler) beginCall(ctx context.Context, bodies []body, infos []cap.Info
 		h.checkNotTerminal(ctx, e)
 		h.checkLatestWins(ctx, e)
 	}
+	h.checkBatchKeys(c)
 	h.calls[h.sub] = append(h.calls[h.sub], c)
 	return c
 }

@@ -17,6 +17,7 @@ func (sc *scenario) drawRepublication(d dice) {
 	if !d.percent(30) {
 		return
 	}
+	sc.republishes = true
 	at, onlyFailed := oneOf(d, sc.bursts...).at+d.upTo(oneOf(d, time.Second, 20*time.Second)), d.percent(70)
 	text := fmt.Sprint("publish the ids of sent messages again; only of failed ones: ", onlyFailed)
 	sc.events = append(sc.events, event{at, text, func(ctx context.Context, w *world) {
@@ -25,6 +26,26 @@ func (sc *scenario) drawRepublication(d dice) {
 				w.republish(ctx, m, onlyFailed)
 			}
 		}
+	}})
+}
+
+// drawPostponedCallbacks publishes the ids of failed messages again while their callbacks are postponed.
+func (sc *scenario) drawPostponedCallbacks(d dice) {
+	if sc.sagaTimeout > 0 || sc.lifetime > 0 || sc.republishes || !d.percent(25) {
+		return
+	}
+	at := oneOf(d, sc.bursts...).at + d.upTo(20*time.Second)
+	sc.events = append(sc.events, event{0, fmt.Sprint("postpone all callbacks, and publish the ids of failed messages again at ", at), func(ctx context.Context, w *world) {
+		defer w.disturb(missingSubscription)() // the new publications wait as unmatched rows
+		w.locked(func() { w.postponing = true })
+		defer w.locked(func() { w.postponing = false })
+		w.sleepUntil(at)
+		for _, m := range w.messages {
+			if m.delay == 0 {
+				w.republish(ctx, m, true)
+			}
+		}
+		time.Sleep(15 * time.Second)
 	}})
 }
 
@@ -62,8 +83,9 @@ func (w *world) republish(ctx context.Context, m *message, onlyFailed bool) {
 // supersede records that a new publication has replaced a failed row. Like an operator's retry, that lets the message run again.
 func (p *process) supersede(ctx context.Context, m faultstore.Member, failed storage.ID, rec *storage.Record) (inserted bool, err error) {
 	p.recordArrivals([]*storage.Record{rec})
+	holdsPlace := rec.Fault != "" && rec.FaultHold // editHeld follows
 	p.locked(func() {
-		if inserted, err = m.Supersede(ctx, failed, rec); inserted {
+		if inserted, err = m.Supersede(ctx, failed, rec); inserted && !holdsPlace {
 			p.recordRerun(rec)
 		}
 	})

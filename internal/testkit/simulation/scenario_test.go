@@ -63,6 +63,9 @@ type settings struct {
 	lifetime          time.Duration // of every third message
 	longJobs          bool
 	deadlocks         bool
+	keyRetries        bool // the bus has the default waits
+	killedStops       bool
+	republishes       bool
 	encrypts          bool
 	fanout            bool // replies that are waited for, and broadcasts
 }
@@ -184,6 +187,12 @@ func drawScenario(seed uint64) *scenario {
 		sc.workers = 0
 	}
 	sc.deletesSent = d.percent(30)
+	sc.drawKeyRetries(d)
+	sc.drawKilledStops(d)
+	sc.drawPostponedCallbacks(d)
+	if sc.longJobs && d.percent(40) { // their quick messages show whether the instances share the work
+		sc.storageLock = true
+	}
 	return sc
 }
 
