@@ -55,42 +55,42 @@ func (k *knownTypes) read(ctx context.Context, pool *sql.DB) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }() // it fails only if the connection is closed already
-	err = conn.Raw(func(raw any) error {
-		if found := unwrap(reflect.ValueOf(raw)); found.IsValid() {
-			native := call(found.MethodByName("Conn"))
-			k.types = clone(call(native.MethodByName("TypeMap")))
+	return conn.Raw(func(raw any) error {
+		found := unwrap(reflect.ValueOf(raw))
+		if !found.IsValid() {
+			return nil
 		}
-		return nil
+		native := call(found.MethodByName("Conn"))
+		k.types = clone(call(native.MethodByName("TypeMap")))
+		return k.readCapitals(ctx, call(native.MethodByName("PgConn")))
 	})
-	if err != nil || !k.types.IsValid() {
-		return err
-	}
-	return k.readCapitals(ctx, conn)
 }
 
-// readCapitals asks pgx about each type that the application can have created, because it has no list of the registered ones.
-func (k *knownTypes) readCapitals(ctx context.Context, conn *sql.Conn) error {
-	rows, err := conn.QueryContext(ctx, "SELECT oid::int8 FROM pg_catalog.pg_type WHERE oid >= 16384")
-	if err != nil {
+// readCapitals asks pgx about each type that the application can have created, because it has no list of the registered
+// ones. conn is a *pgconn.PgConn, which prepares no statement, and so works behind any pooler.
+func (k *knownTypes) readCapitals(ctx context.Context, conn reflect.Value) error {
+	const query = "SELECT oid FROM pg_catalog.pg_type WHERE oid >= 16384"
+	reader := call(conn.MethodByName("Exec"), reflect.ValueOf(ctx), reflect.ValueOf(query))
+	results := reader.MethodByName("ReadAll").Call(nil)
+	if err, failed := results[1].Interface().(error); failed {
 		return err
 	}
-	defer rows.Close()
 	k.oids = map[string][]uint32{}
-	for rows.Next() {
-		var oid uint32
-		if err := rows.Scan(&oid); err != nil {
+	for _, row := range results[0].Index(0).Elem().FieldByName("Rows").Interface().([][][]byte) {
+		oid, err := strconv.ParseUint(string(row[0]), 10, 32)
+		if err != nil {
 			return err
 		}
-		found := k.typeFor("TypeForOID", oid)
+		found := k.typeFor("TypeForOID", uint32(oid))
 		if found.IsNil() {
 			continue
 		}
 		if name := found.Elem().FieldByName("Name").String(); name != strings.ToLower(name) {
 			reported := strings.ToUpper(name)
-			k.oids[reported] = append(k.oids[reported], oid)
+			k.oids[reported] = append(k.oids[reported], uint32(oid))
 		}
 	}
-	return rows.Err()
+	return nil
 }
 
 // unwrap returns pgx's connection, or the zero Value. Wrappers for tracing keep it in an exported or embedded field.
