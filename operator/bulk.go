@@ -90,6 +90,8 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 // batches changes the matching rows page by page, within the extent of the change.
 func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 	c.anyOrder = b.ConfirmOvertaken
+	c.progress = b.Progress
+	c.recoverReservations(ctx)
 	after, err := c.setExtent(ctx, f, b)
 	if err != nil {
 		return err
@@ -99,26 +101,10 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 
 // pages is batches for the rows after a seq, once the extent is set.
 func (c *change) pages(ctx context.Context, f Filter, b Bulk, after int64) error {
-	r := c.result
-	newest := c.extent.seq
-	for p := (storage.Page{Limit: bulkPage, Oldest: true, After: after, Unfinished: c.action == ActionGiveUp}); ; {
-		c.checkpoint()
-		if b.Progress != nil {
-			soFar := *r
-			if b.DryRun {
-				soFar.Next = c.counted.upTo(p.After)
-			}
-			b.Progress.Report(soFar)
-		}
-		l, err := c.list(ctx, f, p)
-		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest })
-		if l.Next >= newest {
-			l.Next = 0
-		}
-		if err == nil {
-			err = c.bulk(ctx, f, b, l)
-		}
-		done := l.Next == 0 || b.Most > 0 && r.Done+len(c.blockers) >= b.Most
+	for {
+		next, err := c.round(ctx, f, b, after)
+		// A confirmed change goes on to report all that its count has refused.
+		done := next == 0 || b.Through == "" && c.isFull(b, 0)
 		if err == nil && done {
 			if err = c.eraseAttemptsFirst(ctx, c.blockers); err == nil {
 				err = c.parts(ctx, c.extent.narrow(f), c.blockers)
@@ -126,12 +112,17 @@ func (c *change) pages(ctx context.Context, f Filter, b Bulk, after int64) error
 		}
 		switch {
 		case err != nil:
-			return fmt.Errorf("after %d messages: %w", r.Done, err)
+			return fmt.Errorf("after %d messages: %w", c.result.Done, err)
 		case done:
 			return nil
 		}
-		p.After = l.Next
+		after = next
 	}
+}
+
+// isFull reports whether Bulk.Most is reached once some more rows are changed.
+func (c *change) isFull(b Bulk, more int) bool {
+	return b.Most > 0 && c.result.Done+len(c.blockers)+more >= b.Most
 }
 
 // validate refuses a filter that matches all there is: it is rather forgotten
@@ -153,7 +144,8 @@ func (b Bulk) validate(f Filter) error {
 }
 
 // bulk changes a page of messages, each only if it still matches.
-func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listing) error {
+// It leaves those with a key to the end of a round that keeps their order.
+func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listing, of *bulkRound) error {
 	a, r := c.action.onRow(), c.result
 	listed := make([]storage.ID, len(page.Rows))
 	for i, row := range page.Rows {
@@ -167,16 +159,13 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 	if err != nil {
 		return err
 	}
-	overtaken, err := c.overtaken(ctx, f.Box, page.Rows)
-	if err != nil {
-		return err
-	}
 	var ids []storage.ID
 	var lastCounted int64
 	for _, row := range page.Rows {
 		why := row.Refuses(a)
+		full := c.isFull(b, len(ids)+len(of.keyed))
 		switch {
-		case b.Most > 0 && r.Done+len(ids)+len(c.blockers) >= b.Most:
+		case full && b.Through == "":
 		case errors.Is(why, ErrErased), errors.Is(why, ErrFinal): // no later call could change them either
 		case why != nil:
 			c.leave(row.ID, why)
@@ -190,23 +179,29 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 		case commands[row.ID.String()] != "":
 			c.leave(row.ID, ErrSagaCommand)
 			c.counted.exclude(row)
-		case overtaken[row.ID] != nil:
-			c.leave(row.ID, overtaken[row.ID])
+		case of.check.refusals[row.ID] != nil:
+			c.leave(row.ID, of.check.refusals[row.ID])
 			c.counted.exclude(row)
+			lastCounted = row.Position.Seq // so that the change reports it too
 		case c.extent.mayBeUncounted(row):
 			c.leave(row.ID, ErrChanged)
 			c.counted.exclude(row)
+		case full:
 		case page.Next != 0 && !b.DryRun && c.unblocks(row):
 			c.blockers = append(c.blockers, row.ID)
 		case b.DryRun:
 			r.count(a, row)
 			c.counted.include(c.action, row)
 			lastCounted = row.Position.Seq
+		case c.keepsOrder() && of.check.hasKey(row):
+			of.keyed = append(of.keyed, row)
 		default:
 			ids = append(ids, row.ID)
 		}
 	}
-	r.Through = cmp.Or(c.counted.upTo(lastCounted), r.Through)
+	if b.DryRun {
+		r.Through = cmp.Or(c.counted.upTo(lastCounted), r.Through)
+	}
 	if len(ids) == 0 {
 		return nil
 	}

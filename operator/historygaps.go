@@ -29,12 +29,12 @@ type retentionPeriod struct {
 	from, until time.Time
 }
 
-// after returns a refusal if a row that has succeeded after this one was added may be missing.
-func (g historyGaps) after(row *storage.Row) error {
+// after returns a refusal if a row that has succeeded after one of this age was added may be missing.
+func (g historyGaps) after(addedAt time.Time, age time.Duration) error {
 	switch {
-	case row.Age >= g.retentionSince(row.AddedAt):
+	case age >= g.retentionSince(addedAt):
 		return overtakenBecause("a later message with its key or id may have succeeded and expired")
-	case !g.deletedAt.Before(row.AddedAt):
+	case !g.deletedAt.Before(addedAt):
 		return overtakenBecause("a later message with its key may be among those that an operator has deleted")
 	}
 	return nil

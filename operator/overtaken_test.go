@@ -1,6 +1,7 @@
 package operator_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
@@ -22,11 +24,12 @@ type history struct {
 	box        operator.Box
 	owner      storage.Member
 	subscriber string
+	headers    map[string]string
 }
 
 func newHistory(t *testing.T, box operator.Box) *history {
 	t.Helper()
-	h := &history{fixture: newFixture(t), T: t, box: box, subscriber: "prices"}
+	h := &history{fixture: newFixture(t), T: t, box: box, subscriber: "prices", headers: map[string]string{}}
 	var err error
 	h.owner, err = h.store.Join(t.Context(), storage.Instance{Box: box, Version: "v1", Lease: 1000 * time.Hour})
 	must(t, err)
@@ -40,7 +43,7 @@ func success() storage.Outcome { return storage.Outcome{Kind: storage.Succeed, A
 // add stores a row with its outcome. It stays due if that is zero.
 func (h *history) add(key string, o storage.Outcome) storage.ID {
 	h.Helper()
-	rec := &storage.Record{ID: ids.New(), Version: "v1", Topic: "price", Key: key, Owner: h.owner.Number(), Headers: []byte("{}"), Body: []byte("1")}
+	rec := &storage.Record{ID: ids.New(), Version: "v1", Topic: "price", Key: key, Owner: h.owner.Number(), Headers: wire.EncodeHeaders(h.headers), Body: []byte("1")}
 	if h.box == operator.Received {
 		rec.Group = "shop"
 		rec.Subscriber = h.subscriber
@@ -63,7 +66,7 @@ func (h *history) add(key string, o storage.Outcome) storage.ID {
 
 func (h *history) report(in operator.Instance) {
 	h.Helper()
-	in.Version = "v1"
+	in.Version = cmp.Or(in.Version, "v1")
 	must(h.T, metadata.Open[operator.Instance](h.store, metadata.Instances).Put(h.Context(), "one", in, 0))
 }
 
@@ -78,8 +81,15 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 		in.Subscriptions = []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price"}}
 		return func(h *history) { h.report(in); time.Sleep(age) }
 	}
+	prices := []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price"}}
 	paused := func(in operator.Instance) func(*history) {
-		return func(h *history) { h.add("k", due); h.report(in) }
+		return func(h *history) {
+			h.add("k", due)
+			want(h.T, "pause", 1, 0)(h.Pause(h.Context(), "shop", operator.PauseOptions{Force: true}))
+			in.ReportedAt = time.Now()
+			in.Subscriptions = prices
+			h.report(in)
+		}
 	}
 	for name, c := range map[string]struct {
 		only      operator.Box
@@ -94,11 +104,38 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 			h.add("k", storage.Outcome{Kind: storage.Retry, After: time.Minute})
 			h.add("k", due)
 		}},
-		"a later one has no instance": {then: func(h *history) { h.add("k", due); must(h.T, h.owner.Leave(h.Context())) }},
-		"a later one is paused":       {only: operator.Received, then: paused(operator.Instance{Paused: []string{"shop"}})},
+		"a later one has no instance": {then: func(h *history) {
+			h.add("k", due)
+			must(h.T, errors.Join(h.owner.Leave(h.Context()), h.member.Leave(h.Context())))
+		}},
+		"a later one is paused": {only: operator.Received, then: paused(operator.Instance{Paused: []string{"shop"}})},
 		"a later one runs despite a pause": {only: operator.Received, overtaken: true, then: paused(operator.Instance{
 			Paused: []string{"shop"}, Running: []operator.Running{{Group: "shop", Subscriber: "prices"}},
 		})},
+		"a later one is paused only by its program": {only: operator.Received, overtaken: true, then: func(h *history) {
+			h.add("k", due)
+			h.report(operator.Instance{Paused: []string{"shop"}, Subscriptions: prices, ReportedAt: time.Now()})
+		}},
+		"a later one was resumed since the report": {only: operator.Received, overtaken: true, then: func(h *history) {
+			paused(operator.Instance{Paused: []string{"shop"}})(h)
+			want(h.T, "resume", 1, 0)(h.Resume(h.Context(), "shop"))
+		}},
+		"later ones wait behind a held one": {then: func(h *history) {
+			h.add("k", storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(false)})
+			h.add("k", due)
+		}},
+		"a later success has another scope": {overtaken: true, then: func(h *history) { h.add(wire.ScopedKey("k", "shop", ""), success()) }},
+		"a later one waits in another scope": {overtaken: true, then: func(h *history) {
+			h.add(wire.ScopedKey("k", "shop", ""), storage.Outcome{Kind: storage.Retry, After: time.Minute})
+		}},
+		"a later success has a longer key": {then: func(h *history) { h.add("k and nineteen more.", success()) }},
+		"a new version runs its subscription": {overtaken: true, then: func(h *history) {
+			ordered := []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price", Ordered: true}}
+			h.report(operator.Instance{Version: "v2", AlsoVersions: []string{"v1"}, Subscriptions: ordered})
+		}},
+		"its handler has joined an order": {only: operator.Received, overtaken: true, then: func(h *history) {
+			h.report(operator.Instance{Subscriptions: []operator.Subscription{{Group: "shop", Name: "catalog", Topic: "price", Ordered: true}}})
+		}},
 		"a later success is erased": {overtaken: true, then: func(h *history) {
 			want(h.T, "erase", 1, 0)(h.Erase(h.Context(), h.box, h.add("k", success()).String()))
 		}},
@@ -220,6 +257,10 @@ func TestTheSearchForLaterMessagesIsBounded(t *testing.T) {
 	t.Parallel()
 	h := newHistory(t, operator.Received)
 	id := h.add("k", failure())
+	for range 100 {
+		h.add("other", success())
+	}
+	h.add("k", failure())
 	op, err := operator.New(endlessStore{h.store}, operator.Config{})
 	must(t, err)
 	if r, err := op.Retry(t.Context(), h.box, id.String()); err != nil || r.Overtaken != 1 {

@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// boundLife is how long polls of a key may skip its start. An operator's retry gives an unfinished row its
-	// old seq, and is seen after this time at the latest.
-	boundLife = time.Second
+	// boundLife is how long polls of a key may skip its start, from the beginning of one that has not to their own end.
+	// An operator's retry gives an unfinished row its old seq, and Store.Reserve waits this long for it to be seen.
+	// It must exceed the second for which instances of 0.12.0 skip rows.
+	boundLife = 1250 * time.Millisecond
 	// busyKeyRows is how many rows of a key must have passed before its polls skip anything.
 	busyKeyRows = 200
 	// A key is forgotten after one to two such periods without a poll, or sooner among too many others.
@@ -32,7 +33,7 @@ type queueKey struct{ group, subscriber, key string }
 type keyBound struct {
 	head     int64     // the seq of the first unfinished row at the latest poll that found one
 	rows     int       // about how many rows have passed
-	verified time.Time // when the latest poll from the start ended
+	verified time.Time // when the latest poll from the start began
 }
 
 func (b *keyBounds) get(k queueKey) keyBound {
@@ -42,8 +43,8 @@ func (b *keyBounds) get(k queueKey) keyBound {
 	return b.older[k]
 }
 
-// starts returns dialect.HeadLoad.From.
-func (b *keyBounds) starts(queries []storage.HeadQuery) (from map[dialect.QueryKey]int64) {
+// starts returns dialect.HeadLoad.From, and the time after which a result that depends on it is void.
+func (b *keyBounds) starts(queries []storage.HeadQuery) (from map[dialect.QueryKey]int64, until time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, q := range queries {
@@ -56,13 +57,16 @@ func (b *keyBounds) starts(queries []storage.HeadQuery) (from map[dialect.QueryK
 				from = map[dialect.QueryKey]int64{}
 			}
 			from[dialect.QueryKey{Query: i, Key: key}] = bound.head
+			if ends := bound.verified.Add(boundLife); until.IsZero() || ends.Before(until) {
+				until = ends
+			}
 		}
 	}
-	return from
+	return from, until
 }
 
 // learn takes the result of a poll, in which the rows of each key are adjacent and in order.
-func (b *keyBounds) learn(load dialect.HeadLoad, found [][]dialect.Head) {
+func (b *keyBounds) learn(load dialect.HeadLoad, begun time.Time, found [][]dialect.Head) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -87,7 +91,7 @@ func (b *keyBounds) learn(load dialect.HeadLoad, found [][]dialect.Head) {
 			}
 			bound.head = head.Seq
 			if _, skipped := load.From[dialect.QueryKey{Query: i, Key: head.Key}]; !skipped {
-				bound.verified = now
+				bound.verified = begun
 			}
 			b.newer[k] = bound
 		}

@@ -69,11 +69,11 @@ func controlUpdatedBefore(e *env) {
 
 func controlOrderingKeys(e *env) {
 	m := e.join(storage.Inbox)
-	recs := e.acceptedWithKeys(m, "a", "für\xff", "compacted", "other", "")
+	recs := e.acceptedWithKeys(m, "a", "für\xff", "compacted", "für\xff#scope:0123456789ab", "other", "")
 	e.mustSettle(m, succeed(recs[0]), storage.Outcome{ID: recs[2].ID, Kind: storage.Succeed, After: time.Hour, Compact: true})
 	f := storage.Filter{Box: storage.Inbox, Group: "g", States: []storage.State{storage.StateScheduled, storage.StateSucceeded}}
 	rows := e.listed(e.store, f, storage.Page{Limit: 2, Oldest: true, OrderingKeys: []string{recs[0].Key, recs[1].Key}})
-	for _, rec := range recs[:3] {
+	for _, rec := range recs[:4] {
 		if !slices.ContainsFunc(rows, func(r *storage.Row) bool { return r.ID == rec.ID }) {
 			e.Errorf("the row that was stored with the key %q is left out", rec.Key)
 		}

@@ -3,6 +3,9 @@ package wire
 // KeyHeader returns the bytes that encoded headers contain if they have this key.
 func KeyHeader(key string) []byte { return member("cap-key", key) }
 
+// AnyKeyHeader is what encoded headers contain if they have an ordering key.
+const AnyKeyHeader = `"cap-key":`
+
 // CorrelationHeader returns the bytes that encoded headers contain if they have this
 // correlation id.
 func CorrelationHeader(id string) []byte { return member("cap-corr-id", id) }

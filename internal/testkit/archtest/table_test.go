@@ -78,7 +78,7 @@ func table() []row {
 		{pkg: testkit + "cmd/*", ours: helpers(), mods: []string{"*"}},
 		{pkg: testkit + "simulation", testOurs: helpers(
 			"cap", "cap/capshard", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker", "codec/encryption",
-			"storage", "storage/memstore", "transport", "transport/memqueue",
+			"storage", "storage/memstore", "transport", "transport/memqueue", "internal/metadata/reservation",
 		)},
 
 		// Engines. They do not know each other. Their tests run on the memory
@@ -93,7 +93,7 @@ func table() []row {
 		{pkg: "cap/internal/testrig", ours: []string{".", "cap", "operator", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
-		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "internal/metadata/sagamarker", "internal/metadata/sagastore", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "internal/metadata/reservation", "internal/metadata/sagamarker", "internal/metadata/sagastore", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/*", ours: downFrom("message"), mods: []string{modText}},
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 

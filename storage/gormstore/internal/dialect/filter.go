@@ -50,6 +50,9 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 		}
 		conds = append(conds, `(`+strings.Join(states, ` OR `)+`)`)
 	}
+	if f.Unfinished {
+		conds = append(conds, `expires_at IS NULL`)
+	}
 	bound := func(comparison string, t time.Time) {
 		if !t.IsZero() {
 			conds = append(conds, comparison+` `+o.Timestamp(o.Add(t.UnixMicro(), "bigint")))

@@ -1,0 +1,179 @@
+package operator
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// maxOvertakerPages bounds the search for the later rows of some keys. No index has the keys of finished rows.
+	maxOvertakerPages = 100
+	// fullPagesPerScan is how many full pages count as one of those, in which the storage examines as many rows as it may.
+	fullPagesPerScan = 20
+)
+
+// keyQueue is where a poll finds the head of a key, within a group.
+type keyQueue struct{ version, subscriber, key string }
+
+func keyQueueOf(row *storage.Row) keyQueue { return keyQueue{row.Version, row.Subscriber, row.Key} }
+
+// overtakerSearch reads the rows of a group that follow some failed ones. It covers the whole group, because
+// a subscription may have had another name meanwhile, and compares keys without their scope, which changes with its order.
+type overtakerSearch struct {
+	releases releases
+	stopped  standstill
+	open     map[string][]*candidate // by wire.ComparableKey
+	hashed   bool                    // a storage cannot select the rows of some key
+	// waits says of the first unfinished row that was read in each queue whether it waits. Neither it nor those
+	// behind it can then start without another poll.
+	waits    map[keyQueue]bool
+	refusals map[storage.ID]error
+}
+
+func newOvertakerSearch(failed []*candidate, r releases, stopped standstill, refusals map[storage.ID]error) *overtakerSearch {
+	s := &overtakerSearch{releases: r, stopped: stopped, open: map[string][]*candidate{}, waits: map[keyQueue]bool{}, refusals: refusals}
+	for _, c := range failed {
+		key, hashed := wire.ComparableKey(c.key)
+		s.open[key] = append(s.open[key], c)
+		s.hashed = s.hashed || hashed
+	}
+	return s
+}
+
+// run examines the rows up to a seq.
+func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Filter, last int64) error {
+	p := storage.Page{Limit: storage.MaxPage, Oldest: true}
+	for budget := maxOvertakerPages * fullPagesPerScan; len(s.open) > 0; {
+		if budget <= 0 {
+			s.refuseAll(&overtakenError{reason: "too many messages follow it to search them all for its key"}, func(*candidate) bool { return true })
+			return nil
+		}
+		p.After = max(p.After, s.firstSeq())
+		p.OrderingKeys = nil
+		if len(s.open) <= storage.MaxPage && !s.hashed {
+			p.OrderingKeys = slices.Collect(maps.Keys(s.open))
+		}
+		l, err := store.List(ctx, f, p)
+		if err != nil {
+			return err
+		}
+		if len(l.Rows) == p.Limit {
+			budget--
+		} else {
+			budget -= fullPagesPerScan
+		}
+		s.examinePage(slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > last }))
+		if l.Next == 0 || l.Next >= last {
+			return nil
+		}
+		p.After = l.Next
+	}
+	return nil
+}
+
+func (s *overtakerSearch) firstSeq() int64 {
+	first := int64(math.MaxInt64)
+	for _, candidates := range s.open {
+		for _, c := range candidates {
+			first = min(first, c.Position.Seq)
+		}
+	}
+	return first
+}
+
+// examinePage takes rows in the order of seq.
+func (s *overtakerSearch) examinePage(rows []*storage.Row) {
+	var succeeded, unfinished []*storage.Row
+	for _, row := range rows {
+		key, _ := wire.ComparableKey(row.Key)
+		switch {
+		case !row.Erased && s.open[key] == nil, row.Reserved():
+		case row.State() == Succeeded && row.LastError != storage.ExpiredNote: // an expired one has had no effect
+			succeeded = append(succeeded, row)
+		case !row.Final:
+			if _, known := s.waits[keyQueueOf(row)]; !known {
+				s.waits[keyQueueOf(row)] = row.DueIn > storage.RequeueMargin // as for a Requeue of that row
+			}
+			if !row.Held() {
+				unfinished = append(unfinished, row)
+			}
+		}
+	}
+	for _, row := range lastOfEachKind(succeeded) {
+		s.examineSucceeded(row)
+	}
+	for _, row := range lastOfEachKind(unfinished) {
+		s.examineUnfinished(row)
+	}
+}
+
+// lastOfEachKind drops the rows that overtake nothing but what a later one does. That keeps the work for a busy key linear.
+func lastOfEachKind(rows []*storage.Row) (last []*storage.Row) {
+	type kind struct {
+		queue keyQueue
+		topic string
+	}
+	seen := map[kind]bool{}
+	for _, row := range slices.Backward(rows) {
+		if k := (kind{keyQueueOf(row), row.Topic}); !seen[k] {
+			seen[k] = true
+			last = append(last, row)
+		}
+	}
+	return last
+}
+
+// precedes reports whether a row is a later one of the candidate's handler, or may be.
+func (s *overtakerSearch) precedes(c *candidate, row *storage.Row) bool {
+	if c.Position.Seq >= row.Position.Seq {
+		return false
+	}
+	return c.Subscriber == row.Subscriber || c.MessageID != row.MessageID && !s.releases.haveBoth(c.Row, row)
+}
+
+func (s *overtakerSearch) examineSucceeded(row *storage.Row) {
+	applies := func(c *candidate) bool { return s.precedes(c, row) }
+	if row.Erased {
+		s.refuseAll(&overtakenError{"a later message has succeeded, and its key is not stored any more", row}, applies)
+		return
+	}
+	key, _ := wire.ComparableKey(row.Key)
+	s.refuse(key, &overtakenError{"a later message with its key has succeeded", row}, applies)
+}
+
+func (s *overtakerSearch) examineUnfinished(row *storage.Row) {
+	key, _ := wire.ComparableKey(row.Key)
+	queue := keyQueueOf(row)
+	s.refuse(key, &overtakenError{"a later message with its key is unfinished in another order, and would not wait for it", row}, func(c *candidate) bool {
+		return queue != keyQueue{c.Version, c.Subscriber, c.key} && s.precedes(c, row)
+	})
+	if !s.waits[queue] && !s.stopped.covers(row) {
+		s.refuse(key, &overtakenError{"a later message with its key is due or running", row}, func(c *candidate) bool { return s.precedes(c, row) })
+	}
+}
+
+func (s *overtakerSearch) refuseAll(why error, applies func(*candidate) bool) {
+	for key := range s.open {
+		s.refuse(key, why, applies)
+	}
+}
+
+func (s *overtakerSearch) refuse(key string, why error, applies func(*candidate) bool) {
+	others := slices.DeleteFunc(s.open[key], func(c *candidate) bool {
+		refused := applies(c)
+		if refused {
+			s.refusals[c.ID] = why
+		}
+		return refused
+	})
+	if len(others) == 0 {
+		delete(s.open, key)
+	} else {
+		s.open[key] = others
+	}
+}

@@ -1,0 +1,64 @@
+package operator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// standstill says which due rows no instance is working on, or has in memory. Such a row starts only after another poll.
+type standstill struct {
+	box       Box
+	noLease   bool
+	instances []Instance
+	// pauses has the stored pauses; that of a group has no Subscriber. One of Bus.Pause does not count, because it
+	// may have ended since the instance's report.
+	pauses map[SubscriptionID]Pause
+}
+
+func (o *Operator) standstill(ctx context.Context, box Box) (standstill, error) {
+	leases, err := o.store.Instances(ctx, box, "")
+	s := standstill{box: box, noLease: len(leases) == 0, pauses: map[SubscriptionID]Pause{}}
+	if err != nil || s.noLease || box == Published {
+		return s, err
+	}
+	if s.instances, err = o.Instances(ctx); err != nil {
+		return s, err
+	}
+	groups, err := o.Pauses(ctx)
+	if err != nil {
+		return s, err
+	}
+	for _, p := range groups {
+		s.pauses[SubscriptionID{Group: p.Group}] = p
+	}
+	subscriptions, err := o.SubscriptionPauses(ctx)
+	for _, p := range subscriptions {
+		s.pauses[p.ID()] = p.Pause
+	}
+	return s, err
+}
+
+func (s standstill) covers(row *storage.Row) bool {
+	if s.noLease || s.box == Published {
+		return s.noLease
+	}
+	id := SubscriptionID{Group: row.Group, Subscriber: row.Subscriber}
+	return len(s.instances) > 0 && !slices.ContainsFunc(s.instances, func(in Instance) bool {
+		mayHaveIt := in.Has(id) || in.ReportedAt.IsZero()
+		return mayHaveIt && !s.hasStopped(in, id)
+	})
+}
+
+// hasStopped reports whether an instance has followed a pause that still lasts, and has finished its attempts.
+func (s standstill) hasStopped(in Instance, id SubscriptionID) bool {
+	reportedSince := func(paused SubscriptionID) bool {
+		p, stored := s.pauses[paused]
+		return stored && !in.ReportedAt.Before(p.Since)
+	}
+	paused := slices.Contains(in.Paused, id.Group) && reportedSince(SubscriptionID{Group: id.Group}) ||
+		slices.Contains(in.PausedSubscriptions, id) && reportedSince(id)
+	running := slices.ContainsFunc(in.Running, func(r Running) bool { return r.Group == id.Group && r.Subscriber == id.Subscriber })
+	return paused && !running
+}
