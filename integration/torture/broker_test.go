@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"maps"
 	"net"
 	"net/url"
 	"sync"
@@ -116,9 +117,7 @@ func (r *raw) snapshot() (seen map[string]int, strange []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	seen = make(map[string]int, len(r.seen))
-	for k, n := range r.seen {
-		seen[k] = n
-	}
+	maps.Copy(seen, r.seen)
 	return seen, append(strange, r.strange...)
 }
 

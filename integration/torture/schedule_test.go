@@ -75,7 +75,7 @@ func tortureClock(t *testing.T, kind string) {
 	t.Helper()
 	seed, kills := harness.EnvInt(t, "GOCAP_SCHEDULE_SEED", 1), int(harness.EnvInt(t, "GOCAP_SCHEDULE_KILLS", 12))
 	r, rabbit := &sagaRun{t: t, random: rand.New(rand.NewPCG(uint64(seed), 0))}, harness.NewRabbit(t) //nolint:gosec // reproducible
-	b := &bank{bankSettings: bankSettings{Kind: kind, Broker: r.faulty(rabbit.URL), Version: rabbit.Version}}
+	b := &bank{Kind: kind, Broker: r.faulty(rabbit.URL), Version: rabbit.Version}
 	if kind == harness.MongoDB {
 		b.DSN = harness.MongoURL(t, testenv.StartMongoDB(t, shortTransactions).DSN, "clock")
 	} else {

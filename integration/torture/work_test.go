@@ -139,7 +139,7 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 // placeBurst publishes on one key faster than single messages are sent, so that key runs form.
 func (c *child) placeBurst(ctx context.Context, key string) (err error) {
 	for i := 0; i < 8 && err == nil; i++ {
-		err = c.shop.place(ctx, order{message: message{ID: cap.NewID(), Key: key}, topic: batched}, func(ctx context.Context, tx any, m message) error {
+		err = c.shop.place(ctx, order{ID: cap.NewID(), Key: key, topic: batched}, func(ctx context.Context, tx any, m message) error {
 			return c.bus.Publish(cap.ContextWithTenant(ctx, c.tenantOf(m)), tx, batched, m, cap.WithKey(key))
 		})
 	}

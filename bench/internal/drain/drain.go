@@ -62,7 +62,7 @@ type drainer struct {
 
 func (d drainer) run(ctx context.Context, sizes, sweep string, runs int) error {
 	var rates []float64
-	for _, text := range strings.Split(sizes, ",") {
+	for text := range strings.SplitSeq(sizes, ",") {
 		rows, err := strconv.Atoi(text)
 		if err != nil {
 			return err

@@ -50,7 +50,7 @@ func run(ctx context.Context) (err error) {
 			return err
 		}
 		defer simulator.Close()
-		c.Cache = cache.CacheConf{{RedisConf: redis.RedisConf{Host: simulator.Addr(), Type: redis.NodeType, NonBlock: true}, Weight: 100}}
+		c.Cache = cache.CacheConf{{Host: simulator.Addr(), Type: redis.NodeType, NonBlock: true, Weight: 100}}
 	}
 	store, err := demo.Open(c.Database)
 	if err != nil {
