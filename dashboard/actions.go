@@ -139,7 +139,7 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 		return err
 	}
 	if result.Refused > 0 || result.AuditError != "" {
-		return d.showResult(r, result)
+		return d.showResult(ctx, r, result)
 	}
 	return r.redirect(cmp.Or(r.via, next))
 }
@@ -197,18 +197,19 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 		if o.err != nil {
 			return o.err
 		}
-		return d.showResult(r, o.result)
+		return d.showResult(ctx, r, o.result)
 	case <-ctx.Done():
 		return errors.New("the change is still running; check the messages before repeating it")
 	}
 }
 
-func (d *Dashboard) showResult(r *request, result operator.Result) error {
+func (d *Dashboard) showResult(ctx context.Context, r *request, result operator.Result) error {
 	if result.AuditError == "" {
 		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most"),
 			"box", r.Form.Get("box"), "group", r.Form.Get("group"), "subscriber", r.Form.Get("subscriber"), "via", r.via))
 	}
+	left, _ := r.leftOutOf(ctx, result) // the change is made, so its numbers must be shown
 	return render(d, r, "change", changePage{
-		Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,
+		LeftOut: left, Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,
 	})
 }

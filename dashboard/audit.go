@@ -42,6 +42,7 @@ type changePage struct {
 
 	Expected int       // 0 if unknown
 	Outcome  *outcomes // nil unless the change has queued stored messages again
+	LeftOut  leftOut
 }
 
 // Status is running, finished, refused or interrupted.
@@ -79,6 +80,9 @@ func (d *Dashboard) change(ctx context.Context, r *request) error {
 	}
 	p := changePage{AuditEntry: e}
 	p.Expected, _ = strconv.Atoi(r.Form.Get("expected"))
+	if p.LeftOut, err = r.leftOutOf(ctx, e.Result); err != nil {
+		return err
+	}
 	if p.Requeues() && e.Action != operator.ActionUnpark && e.Finished {
 		p.Outcome = d.outcomes(ctx, r)
 	}

@@ -13,6 +13,8 @@ import (
 const (
 	// censusTimeout bounds a count, and censusWait is how long after its start pages wait for it.
 	censusTimeout, censusWait = 30 * time.Second, 150 * time.Millisecond
+	// changeWait replaces censusWait for the request that finds a change.
+	changeWait = time.Second
 	// After a count, none starts for restFactor times its duration.
 	restFactor      = 20
 	refreshInterval = 5 * time.Second
@@ -25,11 +27,13 @@ const (
 // sharedCensus is the exact count of a service for all viewers. Only their requests renew it.
 type sharedCensus struct {
 	mu        sync.Mutex
-	latest    *operator.Census // nil after a failure
-	parked    map[string]int   // by group, as of latest
+	latest    *operator.Census     // nil after a failure
+	parked    map[string]int       // by group, as of latest
+	blocked   operator.BlockedKeys // as of latest
 	begun     time.Time
 	restUntil time.Time
-	change    time.Time     // the lastChange before the newest count began
+	change    time.Time     // the newest lastChange that a request has seen
+	outdated  bool          // no count has begun since
 	running   chan struct{} // closed when the count ends; nil between counts
 }
 
@@ -58,14 +62,17 @@ func (d *Dashboard) census(ctx context.Context, r *request, s *service) (*operat
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.latest == nil {
-		return nil, counting{Counting: c.running != nil}
+		return nil, counting{Counting: c.running != nil || c.outdated}
 	}
 	return c.latest, counting{CountedAt: c.latest.At}
 }
 
 // awaitCensus renews the count, and waits until it has ended or has run for the given time.
 func (d *Dashboard) awaitCensus(ctx context.Context, s *service, minAge, wait time.Duration) {
-	running, begun := d.renewCensus(ctx, s, s.lastChange(ctx), minAge)
+	if s.census.noteChange(s.lastChange(ctx)) {
+		wait = max(wait, changeWait)
+	}
+	running, begun := d.renewCensus(ctx, s, minAge)
 	if running == nil {
 		return
 	}
@@ -74,6 +81,20 @@ func (d *Dashboard) awaitCensus(ctx context.Context, s *service, minAge, wait ti
 	case <-time.After(wait - time.Since(begun)):
 	case <-ctx.Done():
 	}
+}
+
+// noteChange discards the counts from before a change, and reports whether there were any.
+func (c *sharedCensus) noteChange(change time.Time) (discarded bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !change.After(c.change) {
+		return false
+	}
+	discarded = c.latest != nil
+	c.change = change
+	c.latest = nil
+	c.outdated = true
+	return discarded
 }
 
 // lastChange returns when an operator last finished a change, in whichever process. It is zero
@@ -90,13 +111,12 @@ func (s *service) lastChange(ctx context.Context) (last time.Time) {
 }
 
 // renewCensus starts a count if the last one precedes a change, or has rested and reached minAge. It returns the one that is running.
-func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Time, minAge time.Duration) (running <-chan struct{}, begun time.Time) {
+func (d *Dashboard) renewCensus(ctx context.Context, s *service, minAge time.Duration) (running <-chan struct{}, begun time.Time) {
 	c := &s.census
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	outdated := change.After(c.change)
 	recent := time.Now().Before(c.restUntil) || time.Since(c.begun) < minAge
-	if c.running != nil || recent && !outdated {
+	if c.running != nil || recent && !c.outdated {
 		return c.running, c.begun
 	}
 	if c.isStale() {
@@ -105,7 +125,7 @@ func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Tim
 	if err := d.jobs.start(ctx, func(ctx context.Context) { c.finish(d.count(ctx, s)) }); err == nil {
 		c.running = make(chan struct{})
 		c.begun = time.Now()
-		c.change = change
+		c.outdated = false
 	}
 	return c.running, c.begun
 }
@@ -113,30 +133,48 @@ func (d *Dashboard) renewCensus(ctx context.Context, s *service, change time.Tim
 // isStale needs the mutex.
 func (c *sharedCensus) isStale() bool { return time.Since(c.restUntil) > staleAfter }
 
-func (d *Dashboard) count(ctx context.Context, s *service) (census *operator.Census, parked map[string]int) {
+func (d *Dashboard) count(ctx context.Context, s *service) (census *operator.Census, parked map[string]int, blocked operator.BlockedKeys) {
 	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
 	defer cancel()
 	err := s.op.Watch(ctx, func(ctx context.Context) (err error) {
 		parked, _ = s.op.ParkedCounts(ctx) // the pages that list them report an error
-		census, err = s.op.Census(ctx)
+		if census, err = s.op.Census(ctx); err != nil || census.Total() == 0 {
+			return err
+		}
+		if blocked, err = s.op.BlockedKeys(ctx); err != nil {
+			blocked.Partial = true
+		}
 		return err
 	})
 	if err != nil && !errors.Is(err, context.Canceled) {
 		d.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "counting all messages failed; the dashboard shows lower bounds", slog.String("service", s.Name), slog.Any("err", err))
 	}
-	return census, parked
+	return census, parked, blocked
 }
 
-func (c *sharedCensus) finish(census *operator.Census, parked map[string]int) {
+func (c *sharedCensus) finish(census *operator.Census, parked map[string]int, blocked operator.BlockedKeys) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	rest := restFactor * time.Since(c.begun)
 	if census == nil || census.Total() > operator.MaxGrouped {
 		rest = max(rest, minLargeRest)
 	}
-	c.latest = census
-	c.parked = parked
+	if !c.outdated {
+		c.latest = census
+		c.parked = parked
+		c.blocked = blocked
+	}
 	c.restUntil = time.Now().Add(rest)
 	close(c.running)
 	c.running = nil
+}
+
+// blockedKeys returns those of the latest count.
+func (c *sharedCensus) blockedKeys() operator.BlockedKeys {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.latest == nil {
+		return operator.BlockedKeys{}
+	}
+	return c.blocked
 }

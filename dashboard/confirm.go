@@ -3,18 +3,13 @@ package dashboard
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/capbus/gocap/operator"
 )
-
-// previewTime is how long one request for a confirmation counts. The next one continues the count.
-const previewTime = 500 * time.Millisecond
 
 // examples is how many messages of a filter a confirmation shows.
 const examples = 5
@@ -29,6 +24,7 @@ type confirmPage struct {
 	// IncludesOvertaken means that a retry was counted with the messages that a later one has overtaken.
 	IncludesOvertaken bool
 	Examples          table
+	LeftOut           leftOut
 }
 
 // Unlisted is how many of the counted messages are not among the Examples.
@@ -54,7 +50,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}
-	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken", "examples"}
+	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken", "examples", "left", "search"}
 	op, _ := r.service.scanner(ctx, r)
 	run, err := parseBulkChange(op, r, notFilter...)
 	if err != nil {
@@ -66,20 +62,22 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 			p.Filter[name] = values
 		}
 	}
-	if p.Result, err = r.preview(ctx, run); err != nil {
+	var search string
+	if p.Result, search, err = d.preview(ctx, r, run); err != nil {
 		return err
 	}
+	p.Refusals = slices.Concat(carried(r.Form.Get("left")), p.Refusals)
 	p.Through = cmp.Or(p.Through, r.Form.Get("through"))
 	ids := slices.Concat(strings.Fields(r.Form.Get("examples")), p.Sample)
 	if !r.Form.Has("id") {
 		ids = ids[:min(len(ids), examples)]
-	} else if len(ids) == 0 { // the page says why they are skipped
+	} else if len(ids) == 0 && p.Overtaken == 0 { // the page says why they are skipped
 		ids = r.Form["id"]
 	}
 	if p.Examples, err = d.examples(ctx, r, ids); err != nil {
 		return err
 	}
-	next := []string{"after", p.Next, "through", p.Through, "examples", strings.Join(ids, " "), "via", r.via}
+	next := []string{"after", p.Next, "through", p.Through, "examples", strings.Join(ids, " "), "left", carry(p.Refusals), "search", "", "via", r.via}
 	for name, sum := range map[string]*int{"counted": &p.Done, "skipped": &p.Refused, "due": &p.AlreadyDue, "late": &p.Overtaken} {
 		earlier, err := r.earlierCount(name)
 		if err != nil {
@@ -88,8 +86,13 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 		*sum += earlier
 		next = append(next, name, strconv.Itoa(*sum))
 	}
-	if p.Next != "" {
+	if search != "" {
+		p.Continue = query(r.Form).Link("confirm", "search", search, "via", r.via)
+	} else if p.Next != "" {
 		p.Continue = query(r.Form).Link("confirm", next...)
+	}
+	if p.LeftOut, err = r.leftOutOf(ctx, p.Result); err != nil {
+		return err
 	}
 	return render(d, r, "confirm", p)
 }
@@ -107,27 +110,6 @@ func (d *Dashboard) examples(ctx context.Context, r *request, ids []string) (tab
 	rows := tableOf(l.Messages)
 	d.addPreviews(ctx, r, rows.Rows, "")
 	return rows, err
-}
-
-// preview makes a dry run. The result has a Next if previewTime has ended it.
-func (r *request) preview(ctx context.Context, run bulkChange) (operator.Result, error) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	var partial operator.Result
-	start := time.Now()
-	b := operator.Bulk{DryRun: true, After: r.Form.Get("after"), ConfirmOvertaken: r.includesOvertaken()}
-	b.Progress = operator.ProgressFunc(func(soFar operator.Result) {
-		advanced := soFar.Next != "" && soFar.Next != b.After
-		if advanced && time.Since(start) > previewTime && !r.Form.Has("exact") {
-			partial = soFar
-			stop()
-		}
-	})
-	result, err := run(ctx, b)
-	if partial.Next != "" && errors.Is(err, context.Canceled) {
-		return partial, nil
-	}
-	return result, err
 }
 
 // earlierCount returns a sum that the earlier requests of a scan have passed on in a parameter.

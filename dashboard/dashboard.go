@@ -69,6 +69,7 @@ type Dashboard struct {
 	languages map[string]*language
 	pages     map[string]pageFunc
 	jobs      jobs
+	searches  searches
 }
 
 // New returns a Dashboard. It does not connect.

@@ -17,6 +17,7 @@ const (
 type messagesPage struct {
 	Table     table
 	Box, Next string
+	Oldest    bool // first
 	// Filtered means that the filter does not match every message.
 	Filtered bool
 	// Bounded means that the scan ended before the page was full.
@@ -33,25 +34,29 @@ func (p messagesPage) Allows(states ...string) bool {
 }
 
 func (d *Dashboard) messages(ctx context.Context, r *request) error {
-	f, err := parseFilter(r.Form, "after")
+	f, err := parseFilter(r.Form, "after", "order")
+	oldest := r.Form.Get("order") == "oldest"
+	if err == nil && !oldest && r.Form.Get("order") != "" {
+		err = badRequest(`order must be "oldest", or empty`)
+	}
 	op, _ := r.service.scanner(ctx, r)
 	var l operator.Listing
 	if err == nil {
-		l, err = op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
+		l, err = op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after"), Oldest: oldest})
 	}
 	if r.noteMistake(err) {
 		return render(d, r, "messages", messagesPage{Box: cmp.Or(r.Form.Get("box"), operator.Received.String())})
 	} else if err != nil {
 		return err
 	}
-	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Bounded: l.Next != "" && len(l.Messages) < pageSize, states: f.States}
+	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Oldest: oldest, Bounded: l.Next != "" && len(l.Messages) < pageSize, states: f.States}
 	if p.Bounded {
 		if p.BackTo, err = op.ListedBackTo(ctx, f.Box, l.Next); err != nil {
 			return err
 		}
 	}
 	p.Table.Ticks = r.roles[r.service.Name] == Operator
-	p.Filtered = query(r.Form).without("service", "box", "after", "tenant_header").Link("") != ""
+	p.Filtered = query(r.Form).without("service", "box", "after", "order", "tenant_header").Link("") != ""
 	r.markRunning(ctx, p.Table.Rows)
 	d.addPreviews(ctx, r, p.Table.Rows, "")
 	p.Known, _ = op.KnownNames(ctx) // the filters work without suggestions

@@ -1,30 +1,34 @@
 package dashboard
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/operator"
 )
 
-// note is a health note.
+// note is a health note, or a reason why an instance is unhealthy.
 type note struct {
 	operator.SubscriptionID // zero unless the note is a condition of a subscription
 
-	Text string
-	// Remedy is the page that helps: workers, retrying, subscriptions, or none.
-	Remedy string
+	Text   string
+	Remedy remedy
+	// MoreWorkers means that an instance advises a number of workers, which an operator can set.
+	MoreWorkers bool
 }
 
 // distinctNotes keeps the first of the texts that describe the same condition.
-func distinctNotes(texts []string, instances []operator.Instance) (notes []note) {
+func distinctNotes(texts []string, service string, instances []operator.Instance) (notes []note) {
 	seen := map[note]bool{}
 	for _, text := range texts {
-		n := note{Text: text}
+		n := note{Text: text, Remedy: remedyOf(text, service, instances, manual("operating.md#health"))}
 		key := n
 		if heading := condition.Of(text); heading != "" {
-			n.SubscriptionID = subjectOf(text, instances)
-			n.Remedy = remedyOf(heading, n.SubscriptionID, instances)
+			if id := subjectOf(text, instances); id.Subscriber != "" {
+				n.SubscriptionID = id
+			}
+			n.MoreWorkers = heading == condition.Backlog && advisesWorkers(instances, n.SubscriptionID)
 			key = note{SubscriptionID: n.SubscriptionID, Text: heading}
 		}
 		if !seen[key] {
@@ -35,29 +39,28 @@ func distinctNotes(texts []string, instances []operator.Instance) (notes []note)
 	return notes
 }
 
-// subjectOf returns the subscription of a condition. One group's name can begin with that of another.
+// subjectOf returns the subscription that a text names, or else only the group. One group's name can begin with that of another.
 func subjectOf(text string, instances []operator.Instance) (id operator.SubscriptionID) {
+	var group string
 	for _, in := range instances {
 		for _, s := range in.Subscriptions {
 			if len(s.Group) > len(id.Group) && strings.Contains(text, condition.Subscription(s.Name, s.Group)) {
 				id = s.ID()
 			}
+			if len(s.Group) > len(group) && strings.Contains(text, "group "+s.Group+" ") {
+				group = s.Group
+			}
 		}
+	}
+	if id.Group == "" {
+		id.Group = group
 	}
 	return id
 }
 
-func remedyOf(heading string, id operator.SubscriptionID, instances []operator.Instance) string {
-	if id == (operator.SubscriptionID{}) {
-		return ""
-	}
-	if heading == condition.Failing {
-		return "retrying"
-	}
-	for _, in := range instances {
-		if state, _ := in.State(id); heading == condition.Backlog && state.AdvisedWorkers > 0 {
-			return "workers"
-		}
-	}
-	return "subscriptions"
+func advisesWorkers(instances []operator.Instance, id operator.SubscriptionID) bool {
+	return slices.ContainsFunc(instances, func(in operator.Instance) bool {
+		state, _ := in.State(id)
+		return state.AdvisedWorkers > 0
+	})
 }

@@ -27,6 +27,7 @@ type overviewPage struct {
 
 	Services []*serviceOverview
 	Running  runningList
+	Blocked  operator.BlockedKeys
 	Expired  int64   // in the last 24 hours
 	Charts   []chart // empty without a metadata table
 }
@@ -40,11 +41,16 @@ type summary struct {
 	HasNotes             bool // from a bus's health check, or from the reports of instances
 	Unchecked            bool // there is no bus to check the broker
 	HasBrokerBacklog     bool
-	LowerBounds          bool // of some counts
-	Limited              bool // by time, so counting without that limit may get further
+	LowerBounds          bool            // of some counts
+	InBroker             operator.Amount // for paused groups
+	Limited              bool            // by time, so counting without that limit may get further
 }
 
+// Backlog includes the messages that a pause keeps in the broker.
+func (s summary) Backlog() operator.Amount { return backlog(s.Total).Plus(s.InBroker) }
+
 func (s *summary) add(o summary) {
+	s.InBroker = s.InBroker.Plus(o.InBroker)
 	s.include(o.counting)
 	t := &s.Total
 	t.Scheduled = t.Scheduled.Plus(o.Total.Scheduled)
@@ -65,20 +71,24 @@ func (s *summary) add(o summary) {
 type serviceOverview struct {
 	summary
 
-	Name          string
-	Health        *gocap.Health       // nil without a bus
-	Instances     []operator.Instance // without the Silent ones
-	Silent        []operator.Instance
-	Queues        []queueRow // the outbox, then the groups
-	BrokerBacklog int
-	Blockages     []operator.Blockage
-	Pauses        []operator.SubscriptionPause
-	StuckSagas    bool
-	Problems      []string // that instances have reported, except those in Health
-	Notes         []note   // of Health and of all instances, each once, without the Settings
-	Settings      []string
+	Name            string
+	Health          *gocap.Health       // nil without a bus
+	Instances       []operator.Instance // without the Silent ones
+	Silent          []operator.Instance
+	Queues          []queueRow // the outbox, then the groups
+	BrokerBacklog   int
+	Blockages       []operator.Blockage
+	Pauses          []operator.SubscriptionPause
+	PausedSchedules []operator.Schedule
+	StuckSagas      bool
+	StuckKeys       bool     // a failing message has blocked its key for longer than overdueLimit
+	Reasons         []note   // of Health
+	Problems        []string // that instances have reported, except those in Health
+	Notes           []note   // of Health and of all instances, each once, without the Settings
+	Settings        []string
 
 	history operator.History
+	blocked operator.BlockedKeys
 }
 
 type queueRow struct {
@@ -98,12 +108,16 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	for _, s := range p.Services {
 		p.add(s.summary)
 		p.Running = p.Running.with(s.Name, s.Instances)
+		p.Blocked.Keys = append(p.Blocked.Keys, s.blocked.Keys...)
+		p.Blocked.Partial = p.Blocked.Partial || s.blocked.Partial
 		history = operator.History{Live: addSamples(history.Live, s.history.Live), Day: addSamples(history.Day, s.history.Day)}
 	}
 	if len(r.unavailable) > 0 {
 		unknown := operator.Amount{More: true}
 		p.add(summary{Attention: true, Total: operator.Backlog{Scheduled: unknown, Delayed: unknown, Retrying: unknown, Failed: unknown}})
 	}
+	slices.SortStableFunc(p.Blocked.Keys, func(a, b operator.BlockedKey) int { return a.Blocker.AddedAt.Compare(b.Blocker.AddedAt) })
+	p.Blocked.Keys = p.Blocked.Keys[:min(len(p.Blocked.Keys), operator.MaxBlockedKeys)]
 	p.Running.Rows = p.Running.Rows[:min(len(p.Running.Rows), maxRunningShown)]
 	for _, sample := range history.Day {
 		p.Expired += sample.Expired
@@ -123,6 +137,7 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	var historyErr error
 	var reading sync.WaitGroup
 	reading.Go(func() { p.history, historyErr = op.History(ctx) })
+	reading.Go(func() { p.PausedSchedules = pausedSchedules(ctx, op) })
 	if s.Bus != nil {
 		reading.Go(func() { p.Health = new(s.Bus.Health(ctx)) })
 	}
@@ -143,22 +158,38 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	if p.Health != nil {
 		p.Settings = slices.Compact(slices.Sorted(slices.Values(append(p.Settings, p.Health.Settings...))))
 		p.Unhealthy = !p.Health.OK
+		for _, text := range p.Health.Reasons {
+			p.Reasons = append(p.Reasons, note{Text: text, Remedy: remedyOf(text, s.Name, stats.Instances, manual("operating.md#an-instance-is-unhealthy"))})
+		}
 		notes = slices.Concat(p.Health.Notes, notes)
 	}
 	notes = slices.DeleteFunc(notes, func(note string) bool { return slices.Contains(p.Settings, note) })
-	p.Notes = distinctNotes(notes, stats.Instances)
+	p.Notes = distinctNotes(notes, s.Name, stats.Instances)
 	p.HasNotes = len(p.Notes) > 0
 	p.Instances = operator.WithoutSilent(stats.Instances)
 	p.Silent = slices.DeleteFunc(slices.Clone(stats.Instances), func(in operator.Instance) bool { return !in.Silent })
 	p.Blockages = operator.Blockages(stats.Instances)
 	p.Pauses = stats.SubscriptionPauses
-	p.Attention = len(p.Instances) == 0 || len(p.Silent) > 0 || len(p.Pauses) > 0 || p.StuckSagas || len(p.Blockages) > 0
+	p.blocked = s.census.blockedKeys()
+	p.StuckKeys = slices.ContainsFunc(p.blocked.Keys, isStuck)
+	paused := len(p.Pauses)+len(p.PausedSchedules) > 0
+	p.Attention = len(p.Instances) == 0 || len(p.Silent) > 0 || paused || p.StuckSagas || p.StuckKeys || len(p.Blockages) > 0
 	p.addProblems()
 	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)
 	}
 	return p, ctx.Err()
+}
+
+// pausedSchedules leaves out those that have ended. The page of the schedules shows an error.
+func pausedSchedules(ctx context.Context, op *operator.Operator) []operator.Schedule {
+	all, _ := op.Schedules(ctx)
+	return slices.DeleteFunc(all, func(s operator.Schedule) bool { return s.PausedSince.IsZero() || s.Instances == 0 })
+}
+
+func isStuck(k operator.BlockedKey) bool {
+	return k.Reason == operator.WaitRetry && time.Since(k.Blocker.AddedAt) > overdueLimit
 }
 
 // maxProblemsShown keeps a large fleet from filling the overview. The page of the instances shows all.
@@ -185,6 +216,18 @@ func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 	if g.BrokerBacklog != nil {
 		p.BrokerBacklog += *g.BrokerBacklog
 	}
+	switch {
+	case g.Pause == nil, p.receivesWhilePaused(g.Name):
+	case g.BrokerBacklog != nil:
+		p.InBroker.Count += *g.BrokerBacklog
+	default:
+		p.InBroker.More = true
+	}
+}
+
+// receivesWhilePaused reports whether a group runs without a broker, so that all its messages wait in the inbox.
+func (p *serviceOverview) receivesWhilePaused(group string) bool {
+	return slices.ContainsFunc(p.Instances, func(in operator.Instance) bool { return in.Serves(group) && in.Transport == "memqueue" })
 }
 
 // backlog counts what every page means by that word, as operator.SubscriptionStats does.

@@ -113,6 +113,8 @@ type sagaPage struct {
 	Took     time.Duration
 	Timeline []timelineRow
 	Shown    body
+	// TooLate means that the saga can only go forward.
+	TooLate bool
 }
 
 // CanRetry reports whether a call needs attention. A retry does not settle a conflict.
@@ -120,8 +122,8 @@ func (p sagaPage) CanRetry() bool {
 	return slices.ContainsFunc(p.Timeline, func(row timelineRow) bool { return row.Stuck })
 }
 
-// CanAbort reports whether the saga is still going forward.
-func (p sagaPage) CanAbort() bool {
+// GoesForward reports whether the saga has neither ended nor begun to compensate.
+func (p sagaPage) GoesForward() bool {
 	return p.Reason == "" && slices.ContainsFunc(p.Steps, func(s sagastate.Step) bool { return s.InFlight() != nil })
 }
 
@@ -152,6 +154,9 @@ func (d *Dashboard) saga(ctx context.Context, r *request) error {
 	now := time.Now().Truncate(time.Millisecond)
 	data := &operator.Message{Service: r.service.Name, MessageID: s.Run, Topic: "saga." + s.Name, Body: s.Data}
 	p := sagaPage{Saga: s, Took: cmp.Or(s.EndedAt, now).Sub(s.StartedAt), Shown: d.content(ctx, r, data).Shown}
+	if p.GoesForward() { // after any other error, the abort itself reports the cause
+		p.TooLate = errors.Is(r.service.op.CheckAbortSaga(ctx, s), sagastate.ErrTooLate)
+	}
 	percent := func(part time.Duration) float64 { return 99 * float64(max(part, 0)) / float64(max(p.Took, 1)) }
 	for _, step := range s.Steps {
 		if len(step.Calls) == 0 {

@@ -81,7 +81,7 @@ func TestOlderFailuresPageIsLabelledAndRetriesTheWholeCause(t *testing.T) {
 			s.Errorf("the other tab starts at %s", tab)
 		}
 		s.get(s.find(second, "messages?after="), "declined", ">Newest<")
-		s.get(s.find(second, "confirm?")+"&exact=1", `id="count">4<`)
+		s.counted(s.find(second, "confirm?")+"&exact=1", `id="count">4<`)
 		s.get("failures?after_published=1", "No older messages match") // the inbox has ended and does not start again
 	})
 }
@@ -90,9 +90,9 @@ func TestConfirmationCountsOnAndChangesNoMoreThanItShows(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		s.failOnColdStore(time.Millisecond)
-		first := s.get("confirm?action=retry&cause=declined", `id="count">1<`, "counted so far", `name="most" value="1"`)
-		second := s.get(s.find(first, "confirm?"), `id="count">3<`, `name="most" value="3"`)
-		s.get(s.find(second, "confirm?")+"&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined&amp;through=`)
+		first := s.counted("confirm?action=retry&cause=declined", `id="count">1<`, "counted so far", `name="most" value="1"`)
+		second := s.counted(s.find(first, "confirm?"), `id="count">3<`, `name="most" value="3"`)
+		s.counted(s.find(second, "confirm?")+"&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined&amp;through=`)
 		s.fixed.Store(true)
 		s.open(http.MethodPost, s.find(second, "apply?")+"&most=3")
 		s.wantRuns(3, 5)

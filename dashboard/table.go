@@ -42,6 +42,11 @@ func (t table) Has(states ...string) bool {
 	return slices.ContainsFunc(t.Rows, func(row *tableRow) bool { return slices.Contains(states, status(row.Message)) })
 }
 
+// HasKeys reports whether a row has an ordering key.
+func (t table) HasKeys() bool {
+	return slices.ContainsFunc(t.Rows, func(row *tableRow) bool { return row.Key != "" })
+}
+
 // status is a message's state, or held or erased.
 func status(m *operator.Message) string {
 	switch {

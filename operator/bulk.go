@@ -20,7 +20,7 @@ type Bulk struct {
 	Most int
 	// Through is the Result.Through of the dry run that somebody has confirmed. However late or often the change
 	// is made, it leaves newer messages or sagas alone, and refuses with ErrChanged those that have changed since.
-	// The exception is giving up or erasing the messages of Filter.IDs, which further attempts must not prevent.
+	// Further attempts do not keep a message from being given up or erased, and nor does any change of one in Filter.IDs.
 	// Defaults to all that exist when the change begins.
 	Through string
 	// ConfirmReplay allows Replay to repeat work that has succeeded.

@@ -33,6 +33,7 @@ type extent struct {
 	digest int64
 	// recounted has their seq, in order, if a recount has found the same rows. It is not part of the text.
 	recounted []int64
+	attempted attemptedSet
 }
 
 // setExtent decides where a bulk change ends, and returns the seq after which it begins. Without Bulk.Through,
@@ -96,6 +97,9 @@ func (e *extent) exclude(row *storage.Row) {
 // include notes a row that a dry run counts. Waiting rows become due all the time, so a recount for an action on
 // them would never agree. Such an action only does earlier what would happen anyway, or applies to no failed row.
 func (e *extent) include(a Action, row *storage.Row) {
+	if (a == ActionGiveUp || a == ActionErase) && isWaiting(row) {
+		e.attempted.add(row.Position.Seq)
+	}
 	if len(e.excluded) < maxExcluded || a == ActionRunNow || a == ActionCancel {
 		return
 	}
@@ -104,9 +108,12 @@ func (e *extent) include(a Action, row *storage.Row) {
 	e.recounted = append(e.recounted, row.Position.Seq)
 }
 
-// hasChanged reports whether a row has been updated since the dry run began.
+func isWaiting(row *storage.Row) bool { return !row.Final && !row.Held() }
+
+// hasChanged reports whether a row has been updated since the dry run began, other than by attempts that do not matter.
 func (e *extent) hasChanged(row *storage.Row) bool {
-	return !e.countedAt.IsZero() && !row.UpdatedAt.Before(e.countedAt)
+	stillWaits := isWaiting(row) && e.attempted.has(row.Position.Seq)
+	return !e.countedAt.IsZero() && !row.UpdatedAt.Before(e.countedAt) && !stillWaits
 }
 
 // mayBeUncounted reports whether the dry run has refused a row, or may have.
@@ -119,8 +126,12 @@ func (e *extent) mayBeUncounted(row *storage.Row) bool {
 	return !counted
 }
 
-// narrow makes the storage leave a row that changes between its listing and the statement.
+// narrow makes the storage leave a row that changes between its listing and the statement. For rows that are attempted
+// meanwhile, only the filter itself can do that.
 func (e *extent) narrow(f Filter) Filter {
+	if len(e.attempted.seqs) > 0 {
+		return f
+	}
 	if !e.countedAt.IsZero() && (f.UpdatedBefore.IsZero() || e.countedAt.Before(f.UpdatedBefore)) {
 		f.UpdatedBefore = e.countedAt
 	}
@@ -140,7 +151,11 @@ func (e *extent) upTo(seq int64) string {
 	for _, n := range numbers {
 		parts = append(parts, strconv.FormatInt(n, 36))
 	}
-	return strings.Join(parts, ".")
+	text := strings.Join(parts, ".")
+	if len(e.attempted.seqs) > 0 {
+		text += "~" + e.attempted.text()
+	}
+	return text
 }
 
 // parseExtent is the inverse of upTo.
@@ -148,6 +163,7 @@ func parseExtent(text string) (e extent, valid bool) {
 	if text == "" {
 		return e, true
 	}
+	text, attempted, hasAttempted := strings.Cut(text, "~")
 	var numbers []int64
 	for part := range strings.SplitSeq(text, ".") {
 		n, err := strconv.ParseInt(part, 36, 64)
@@ -164,5 +180,9 @@ func parseExtent(text string) (e extent, valid bool) {
 		e.digest = e.excluded[maxExcluded]
 		e.excluded = e.excluded[:maxExcluded]
 	}
-	return e, true
+	if !hasAttempted {
+		return e, true
+	}
+	e.attempted, valid = parseAttempted(attempted)
+	return e, valid
 }

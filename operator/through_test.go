@@ -263,3 +263,37 @@ func TestAConfirmedRetryOfParkedMessagesNeedsAllThatWereCounted(t *testing.T) {
 	want(t, "the retry", 20, 0)(op.RetryAllParked(t.Context(), "g", operator.Bulk{Through: counted.Through}))
 	want(t, "its repetition", 0, 5)(op.RetryAllParked(t.Context(), "g", operator.Bulk{Through: counted.Through}))
 }
+
+func TestFurtherAttemptsDoNotPreventGivingUpTheCountedMessages(t *testing.T) {
+	t.Parallel()
+	retry := storage.Outcome{Kind: storage.Retry, After: time.Second}
+	for name, change := range map[string]func(*operator.Operator, context.Context, operator.Filter, operator.Bulk) (operator.Result, error){
+		"give up": (*operator.Operator).GiveUpMatching,
+		"erase":   (*operator.Operator).EraseMatching,
+	} {
+		for _, n := range []int{60, 3000} {
+			t.Run(name+"/"+strconv.Itoa(n), func(t *testing.T) {
+				t.Parallel()
+				d := newFixture(t)
+				var counted, others []storage.ID
+				for i, id := range d.publish(t, 2*n+2, "t", 0) {
+					if i%2 == 1 {
+						counted = append(counted, id)
+					} else {
+						others = append(others, id)
+					}
+				}
+				d.settle(t, counted, retry)
+				count, err := change(d.Operator, t.Context(), stateIs(operator.Retrying), operator.Bulk{DryRun: true})
+				want(t, "count", n+1, 0)(count, err)
+				d.settle(t, counted[:1], success())
+				d.settle(t, counted[1:], retry)
+				d.settle(t, others, retry)
+				want(t, name, n, len(others))(change(d.Operator, t.Context(), stateIs(operator.Retrying), operator.Bulk{Most: count.Done, Through: count.Through}))
+				if m, err := d.Read(t.Context(), operator.Published, counted[0].String()); err != nil || m.State != operator.Succeeded || m.Erased {
+					t.Errorf("the message that has succeeded is %+v, %v", m, err)
+				}
+			})
+		}
+	}
+}

@@ -141,6 +141,7 @@ func TestAStoppedDatabaseAmongSeveral(t *testing.T) { //nolint:paralleltest // s
 	} {
 		b.visit(c.page)
 		b.see(".unavailable", "mail is unavailable")
+		b.see(".unavailable details:not([open])", "Error text")
 		b.see("main", c.text)
 		b.wantNo("main", "no subscriber")
 		b.inspectInBothLanguages("stopped-" + c.page)
@@ -155,6 +156,7 @@ func TestAStoppedDatabaseAmongSeveral(t *testing.T) { //nolint:paralleltest // s
 
 	b.visit("messages?service=mail")
 	b.see("h1", "The request failed")
+	b.see("details:not([open])", "Error text")
 	b.inspect("stopped-error")
 	harness.Must(t, server.Start(t.Context()))
 	b.renewTimeout()

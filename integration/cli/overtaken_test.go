@@ -49,10 +49,10 @@ func TestARetryDoesNotOverwriteANewerPrice(t *testing.T) {
 		s.waitFor("list --state failed", wrong)
 		s.waitFor("list --state failed", last)
 		outage.Store(false)
-		s.publish("price", 4, cap.WithKey("tea"))
+		newer := s.publish("price", 4, cap.WithKey("tea"))
 		wantPrice(4)
 
-		s.run(3, "retry", old).has("Retried 0", "--overtaken")
+		s.run(3, "retry", old).has("Retried 0", "--overtaken", newer)
 		s.run(3, "retry --all --dry-run --json").has(`"done":1`, `"overtaken":2`)
 		s.typing("y\n").run(3, "retry --all").has("Retried 1", "or may have: 2 messages")
 		wantPrice(3)

@@ -126,6 +126,11 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 		return a.printChange(c, planned)
 	}
 	if !c.yes && (len(ids) == 0 || c.warning != "") {
+		for _, refusal := range planned.Refusals {
+			if refusal.Overtaken {
+				a.noteRefusal(refusal)
+			}
+		}
 		a.noteOvertaken(planned.Overtaken)
 		if err := a.confirm(ctx, c, planned.Done); err != nil {
 			return err
@@ -261,10 +266,7 @@ func (a *app) printChange(c *change, r changeResult) error {
 	}
 	a.warnOfAuditError(r.AuditError)
 	for _, refusal := range r.Refusals {
-		a.notef("%s: %s", refusal.ID, refusal.Why)
-		if errors.Is(refusal.Err, operator.ErrNotFinal) {
-			a.notef("To give it up, run: gocap give-up %s", refusal.ID)
-		}
+		a.noteRefusal(refusal)
 	}
 	if r.AlreadyDue > 0 {
 		a.notef("Already due, running or waiting behind an earlier message of the key: %s.", plural(r.AlreadyDue, c.noun))
@@ -277,6 +279,16 @@ func (a *app) printChange(c *change, r changeResult) error {
 		return exitf(ExitProblems, "refused %s", plural(r.Refused, c.noun))
 	}
 	return nil
+}
+
+func (a *app) noteRefusal(r operator.Refusal) {
+	if r.LaterID != "" {
+		r.Why += " (message " + r.LaterMessageID + ")"
+	}
+	a.notef("%s: %s", r.ID, r.Why)
+	if errors.Is(r.Err, operator.ErrNotFinal) {
+		a.notef("To give it up, run: gocap give-up %s", r.ID)
+	}
 }
 
 func (a *app) noteOvertaken(count int) {

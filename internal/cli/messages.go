@@ -54,12 +54,12 @@ func (a *app) listCommand() *cobra.Command {
 		}
 		_ = db.MarkRunning(ctx, list...) // a user who may read only the messages still gets the list
 		defer a.noteNoMatch(f, len(list))
-		t := table{{"MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FAILURES", "LAST ERROR", "FAILED AT", "NOTE"}}
+		t := table{{"MESSAGE ID", "BOX", "STATE", "TOPIC", "KEY", "GROUP", "ADDED", "FAILURES", "LAST ERROR", "FAILED AT", "NOTE"}}
 		for _, m := range list {
-			t.add(m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, formatTime(m.AddedAt), strconv.Itoa(m.Attempts), shorten(m.LastError),
+			t.add(m.MessageID, m.Box, m.State.String(), m.Topic, m.Key, m.Group, formatTime(m.AddedAt), strconv.Itoa(m.Attempts), shorten(m.LastError),
 				formatTime(m.FailedAt), stateNote(m))
 		}
-		return a.print(nonNil(list), t.withoutEmpty("FAILED AT", "NOTE"))
+		return a.print(nonNil(list), t.withoutEmpty("KEY", "FAILED AT", "NOTE"))
 	})
 	return cmd
 }

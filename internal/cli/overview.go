@@ -20,6 +20,8 @@ type serviceStats struct {
 	operator.Stats
 
 	Subscriptions []operator.SubscriptionStats `json:"subscriptions,omitzero"`
+	// PausedSchedules leaves out those that have ended.
+	PausedSchedules []operator.Schedule `json:"paused_schedules,omitempty"`
 }
 
 func (a *app) statsCommand() *cobra.Command {
@@ -31,16 +33,21 @@ func (a *app) statsCommand() *cobra.Command {
 				op := db.counted(ctx)
 				stats, err := op.Stats(ctx)
 				stats.Instances = nonNil(stats.Instances)
+				found := serviceStats{Service: db.Service(), Stats: stats}
+				schedules, _ := db.Schedules(ctx) // a user who may read only the messages still gets their numbers
+				found.PausedSchedules = slices.DeleteFunc(schedules, func(s operator.Schedule) bool { return s.PausedSince.IsZero() || s.Instances == 0 })
 				if err != nil || !bySubscription {
-					return serviceStats{Service: db.Service(), Stats: stats}, err
+					return found, err
 				}
 				subscriptions, err := op.SubscriptionStats(ctx, stats)
-				return serviceStats{db.Service(), stats, nonNil(subscriptions)}, err
+				found.Subscriptions = nonNil(subscriptions)
+				return found, err
 			})
 			if err != nil {
 				return err
 			}
 			defer a.noteSubscriptionPauses(all)
+			defer a.notePausedSchedules(all)
 			t, paused := statsTable(all)
 			if bySubscription {
 				t = subscriptionsTable(all)
@@ -59,6 +66,14 @@ func (a *app) statsCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&bySubscription, "subscriptions", false, "show each subscription, with its rates, mean duration and time to drain")
 	return cmd
+}
+
+func (a *app) notePausedSchedules(all []serviceStats) {
+	for _, stats := range all {
+		for _, s := range stats.PausedSchedules {
+			a.notef("Schedule %s is paused %s.", s.Name, describePause(&operator.Pause{Since: s.PausedSince, Actor: s.PausedBy, Reason: s.PauseReason}))
+		}
+	}
 }
 
 // censusTime is how long stats counts before it settles for lower bounds.

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -96,6 +97,9 @@ func (a *app) showSaga(ctx context.Context, db database, args []string) error {
 		summary.add("Aborted", s.Aborted+" (pending, or it came too late)")
 	} else if s.Aborted != "" {
 		summary.add("Aborted", s.Aborted)
+	}
+	if !s.Status.Finished() && errors.Is(db.CheckAbortSaga(ctx, s), sagastate.ErrTooLate) {
+		summary.add("Abort", "not possible: "+sagastate.ErrTooLate.Error())
 	}
 	if err := a.print(s, summary); err != nil || a.json {
 		return err

@@ -15,6 +15,7 @@ import (
 
 const (
 	measureInterval = 30 * time.Second
+	pausedInterval  = 5 * time.Second // replaces it for a paused group, whose backlog is in the broker
 	measureTimeout  = 5 * time.Second // for one group
 	measurePause    = time.Second     // before each round; it limits those that parked messages cause
 	backlogValid    = 4 * measureInterval
@@ -59,18 +60,35 @@ func (m *queueMeter) run(ctx context.Context) {
 	}
 	tick := time.NewTicker(measureInterval)
 	defer tick.Stop()
+	paused := time.NewTicker(pausedInterval)
+	defer paused.Stop()
 	for all := true; backoff.Sleep(ctx, measurePause); {
 		for i, src := range sources {
 			if (all || src.Retry != nil) && ctx.Err() == nil {
 				m.log.Guard(ctx, "Backlog", func() { m.measure(ctx, groups[i], src, !all) })
 			}
 		}
+		all = m.await(ctx, tick.C, paused.C)
+	}
+}
+
+// await measures the paused groups until the next round, and reports whether that covers all groups.
+func (m *queueMeter) await(ctx context.Context, tick, paused <-chan time.Time) (all bool) {
+	for {
 		select {
-		case <-tick.C:
-			all = true
+		case <-tick:
+			return true
 		case <-m.wake:
-			all = false
+			return false
 		case <-ctx.Done():
+			return false
+		case <-paused:
+		}
+		sources := m.consumer.Sources()
+		for i, s := range m.consumer.States() {
+			if !s.Paused.IsZero() && ctx.Err() == nil {
+				m.log.Guard(ctx, "Backlog", func() { m.measure(ctx, s.Name, sources[i], false) })
+			}
 		}
 	}
 }

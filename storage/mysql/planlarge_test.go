@@ -85,6 +85,7 @@ func operatorSkipsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB, b stor
 		"Count of a version": func() error {
 			return errorOf(s.Count(ctx, storage.CountQuery{Box: b, Version: sqltest.Version, Most: 10}))
 		},
+		"BlockedKeys":  func() error { return errorOf(s.BlockedKeys(ctx, b, "", 10, 10)) },
 		"Waiting":      func() error { return errorOf(s.Waiting(ctx, b, sqltest.Version, 10)) },
 		"Versions":     func() error { return errorOf(s.Versions(ctx, b, 10)) },
 		"Subscribers":  func() error { return errorOf(s.Subscribers(ctx, sqltest.Version, "g")) },

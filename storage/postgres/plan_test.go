@@ -250,6 +250,8 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 	rec := &recorder{}
 	s := onPool(t, conn.Config().ConnString(), unprepared(), rec.trace)
 	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
+		_, err := s.BlockedKeys(t.Context(), box, "", 10_000, 10)
+		must(t, err)
 		for _, version := range []string{"", "v1"} {
 			_, err := s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000})
 			must(t, err)

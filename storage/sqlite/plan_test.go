@@ -166,6 +166,8 @@ func operating(t *testing.T, s *gormstore.Store) {
 			_, err := s.Count(t.Context(), storage.CountQuery{Box: b, Version: v, Most: 10})
 			must(t, err)
 		}
+		_, err := s.BlockedKeys(t.Context(), b, "", 10, 10)
+		must(t, err)
 		for a := storage.Requeue; a <= storage.Delete; a++ {
 			_, err := s.Change(t.Context(), a, storage.Filter{Box: b, IDs: []storage.ID{id}, States: []storage.State{storage.StateFailed}})
 			must(t, err)

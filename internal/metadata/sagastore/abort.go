@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/saga/sagastate"
@@ -41,6 +42,22 @@ func (s Store) Abort(ctx context.Context, tx storage.Tx, name, id, reason string
 		return nil
 	}
 	return err
+}
+
+// CheckAbort returns the refusal that Abort would give for a saga as it was read, or nil.
+func (s Store) CheckAbort(ctx context.Context, saga *sagastate.Saga) error {
+	if saga.Reason != "" {
+		return nil
+	}
+	known, err := s.Definitions(ctx, saga.Name, sagastate.Version(saga.Definition))
+	if err != nil {
+		return err
+	}
+	trial := sagastate.Saga{Steps: slices.Clone(saga.Steps)}
+	for i, step := range trial.Steps {
+		trial.Steps[i].Calls = slices.Clone(step.Calls)
+	}
+	return abort(&trial, known.Find(saga.Definition).Abort, "")
 }
 
 func abort(s *sagastate.Saga, rules []AbortRule, reason string) error {

@@ -1,0 +1,77 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// MaxBlockedKeys is how many keys BlockedKeys returns.
+const MaxBlockedKeys = 10
+
+// BlockedKey is an ordering key whose messages wait behind one that is retrying, postponed or held.
+type BlockedKey struct {
+	// Blocker is the first message of the key, without content.
+	Blocker *Message `json:"blocker"`
+	// Waiting counts the messages behind it.
+	Waiting Amount `json:"waiting"`
+	// Reason is WaitRetry, WaitHeld, WaitBrokerBusy, or WaitDelay for a planned wait such as a snooze.
+	Reason WaitKind `json:"reason"`
+}
+
+// BlockedKeys lists the keys that have been blocked longest.
+type BlockedKeys struct {
+	Keys []BlockedKey `json:"keys"` // the oldest Blocker first
+	// Partial means that only a part of a large backlog was examined, so older ones may be missing.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// BlockedKeys returns up to MaxBlockedKeys keys of both boxes. Like Census, it examines up to
+// storage.MaxCount unfinished messages of each, which can take seconds.
+func (o *Operator) BlockedKeys(ctx context.Context) (all BlockedKeys, _ error) {
+	all.Keys = []BlockedKey{}
+	for _, box := range []Box{Received, Published} {
+		if err := o.addBlockedKeys(ctx, box, &all); err != nil {
+			return BlockedKeys{}, fmt.Errorf("operator: blocked keys: %w", err)
+		}
+	}
+	slices.SortStableFunc(all.Keys, func(a, b BlockedKey) int { return a.Blocker.AddedAt.Compare(b.Blocker.AddedAt) })
+	all.Keys = all.Keys[:min(len(all.Keys), MaxBlockedKeys)]
+	return all, nil
+}
+
+func (o *Operator) addBlockedKeys(ctx context.Context, box Box, all *BlockedKeys) error {
+	found, err := o.store.BlockedKeys(ctx, box, "", storage.MaxCount, MaxBlockedKeys)
+	all.Partial = all.Partial || found.Partial
+	if err != nil || len(found.Keys) == 0 {
+		return err
+	}
+	heads := Filter{Box: box}
+	waiting := map[storage.ID]int{}
+	for _, k := range found.Keys {
+		heads.IDs = append(heads.IDs, k.Head)
+		waiting[k.Head] = k.Waiting
+	}
+	l, err := o.store.List(ctx, heads, storage.Page{Limit: MaxBlockedKeys, Oldest: true})
+	for _, row := range l.Rows {
+		if !row.Final && !row.Reserved() {
+			all.Keys = append(all.Keys, BlockedKey{Blocker: o.messageOf(box, row), Waiting: Amount{waiting[row.ID], found.Partial}, Reason: waitKindOf(box, row)})
+		}
+	}
+	return err
+}
+
+// waitKindOf returns why an unfinished row is not due, or was not.
+func waitKindOf(box Box, row *storage.Row) WaitKind {
+	switch {
+	case row.Held():
+		return WaitHeld
+	case row.State() == Retrying:
+		return WaitRetry
+	case box == Published && row.State() == Scheduled: // only transport.ErrBusy postpones such a row
+		return WaitBrokerBusy
+	}
+	return WaitDelay
+}
