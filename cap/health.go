@@ -2,7 +2,6 @@ package cap
 
 import (
 	"context"
-	"time"
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/monitor"
@@ -41,7 +40,7 @@ func (b *Bus) observe(e *engines) {
 		Sending: e.sending, Outbox: append(e.otherRenewers(storage.Outbox), e.sending),
 		Handling: e.handling, Inbox: append(e.otherRenewers(storage.Inbox), e.handling),
 		Dispatcher: e.dispatcher, Unroutable: e.unroutable, Local: e.local, Consumer: e.consumer, Extensions: e.extensions,
-		KeyOutage: b.opts.Encryption.Outage, Resumed: e.resumed, DelaySends: func(d time.Duration) { e.sender.notBefore = time.Now().Add(d) },
+		KeyOutage: b.opts.Encryption.Outage, Resumed: e.resumed, ReachesAllGroups: e.sender.absent != nil,
 	}
 	e.reporter = b.monitor.NewReporter(e.observed)
 }

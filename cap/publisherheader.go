@@ -1,7 +1,10 @@
 package cap
 
 import (
+	"cmp"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/capbus/gocap/internal/engine/publisherid"
@@ -11,10 +14,16 @@ import (
 
 // A message with a key gets wire.HeaderPublisher when it is sent, because Publish may run before Start, and reads nothing.
 
+// serviceName returns the name from which a new outbox derives its id.
+func (b *Bus) serviceName() string {
+	program, _ := os.Executable() // without it, such services only share the order of their keys
+	return b.opts.GroupNamePrefix + "." + cmp.Or(b.opts.DefaultGroupName, filepath.Base(program))
+}
+
 // namePublisher replaces any id that a handler has copied from its own message.
 func (b *Bus) namePublisher(m *Message, id string) {
 	delete(m.Headers, wire.HeaderPublisher)
-	if id == "" || m.Headers[transport.HeaderKey] == "" {
+	if m.Headers[transport.HeaderKey] == "" {
 		return
 	}
 	m.Headers[wire.HeaderPublisher] = id

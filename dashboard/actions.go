@@ -30,6 +30,13 @@ func parseBulkChange(op *operator.Operator, r *request, others ...string) (bulkC
 			return op.RetryAllParked(ctx, group, b)
 		}, allowOnly("group")
 	}
+	if r.action() == operator.ActionRemoveSubscription {
+		id := r.subscription()
+		return func(ctx context.Context, b operator.Bulk) (operator.Result, error) {
+			removal, err := op.RemoveSubscription(ctx, id, operator.RemoveOptions{DryRun: b.DryRun, Progress: b.Progress})
+			return removal.Result, err
+		}, allowOnly("group", "subscriber")
+	}
 	if r.action() == operator.ActionRetrySagas {
 		name, cause := r.Form.Get("name"), r.Form.Get("cause")
 		return func(ctx context.Context, b operator.Bulk) (operator.Result, error) {

@@ -44,6 +44,9 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.action() == operator.ActionPauseSubscription {
 		return d.confirmPause(ctx, r)
 	}
+	if r.action() == operator.ActionRemoveSubscription {
+		return d.confirmRemoval(ctx, r)
+	}
 	if r.action() == operator.ActionSetWorkers {
 		return d.confirmWorkers(ctx, r)
 	}

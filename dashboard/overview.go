@@ -3,7 +3,6 @@ package dashboard
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -146,7 +145,7 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	p.Limited = limited && census == nil
 	stats, err := op.WithCensus(census).Stats(ctx)
 	reading.Wait()
-	if err != nil || historyErr != nil && !errors.Is(historyErr, operator.ErrNoMetadata) {
+	if err != nil || historyErr != nil {
 		return nil, cmp.Or(err, historyErr)
 	}
 	if p.Health == nil || len(p.Health.Sagas) > 0 {

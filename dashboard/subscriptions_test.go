@@ -1,9 +1,14 @@
 package dashboard_test
 
 import (
+	"context"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/subscribe"
 )
 
 func TestASubscriptionIsPausedAndResumed(t *testing.T) {
@@ -23,5 +28,34 @@ func TestASubscriptionIsPausedAndResumed(t *testing.T) {
 		s.wantRuns(1, 1)
 		s.wantStatus(s.do("ops", http.MethodGet, "confirm?action=pause-subscription&group=mail&subscriber=x"), http.StatusNotFound, "an unknown name")
 		s.wantStatus(s.do("ops", http.MethodPost, "apply?action=pause-subscription&group=mail"), http.StatusBadRequest, "no name")
+	})
+}
+
+func TestSubscriptionWithoutAnInstanceIsShownAndRemoved(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+
+		opts := s.bus.Options()
+		opts.Registry = &subscribe.Registry{}
+		opts.Subscriptions = append(slices.Clip(opts.Subscriptions), subscribe.To("order.*", func(context.Context, order) error { return nil }, subscribe.Group("mail")))
+		worker, err := cap.New(opts)
+		must(s.T, err)
+		must(s.T, worker.Start(s.Context()))
+		const removal = "confirm?action=remove-subscription"
+		s.wantAbsent("subscriptions", removal)
+		s.wantStatus(s.do("ops", http.MethodGet, removal+"&group=mail&subscriber=order.*"), http.StatusConflict, "a running subscription")
+		s.wantStatus(s.do("ops", http.MethodGet, removal+"&group=mail&subscriber=x"), http.StatusNotFound, "an unknown name")
+
+		must(s.T, worker.Stop(s.Context()))
+		s.publish(order{})
+		s.publish(order{})
+		time.Sleep(10 * time.Minute)
+		s.wantAbsent("", "have been due", "Needs attention")
+		page := s.get("subscriptions", "waits for an instance", `"Backlog"><strong>2<`)
+		page = s.get(s.find(page, removal), `id="count">2<`)
+		s.open(http.MethodPost, s.find(page, "apply?action=remove-subscription"))
+		time.Sleep(time.Minute)
+		s.wantAbsent("subscriptions", removal)
+		s.get("audit", "remove-subscription", "give-up")
 	})
 }

@@ -3,7 +3,6 @@ package operator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -65,7 +64,7 @@ func (o *Operator) As(actor string) *Operator {
 }
 
 // Audit returns up to limit entries of the audit log, newest first. before is the ID of
-// the last entry of the previous page, or empty. It can fail with ErrNoMetadata.
+// the last entry of the previous page, or empty.
 func (o *Operator) Audit(ctx context.Context, before string, limit int) ([]AuditEntry, error) {
 	if limit < 1 || limit > storage.MaxPage {
 		return nil, fmt.Errorf("operator: audit log: %w: the limit is %d; 1 to %d are allowed", ErrInvalid, limit, storage.MaxPage)
@@ -87,8 +86,7 @@ func (o *Operator) AuditEntry(ctx context.Context, id string) (e AuditEntry, fou
 }
 
 // audited runs a change and records it. A long change calls checkpoint between batches.
-// Changes are allowed without the metadata table; any other failure to write the first
-// record prevents the change.
+// A failure to write the first record prevents the change.
 func (o *Operator) audited(ctx context.Context, a Action, target string, change func(r *Result, checkpoint func()) error) (Result, error) {
 	now := time.Now().UTC()
 	e := AuditEntry{
@@ -101,14 +99,10 @@ func (o *Operator) audited(ctx context.Context, a Action, target string, change 
 		return o.audit.Put(ctx, e.ID, e, retention)
 	}
 	if retention > 0 {
-		switch err := save(ctx); {
-		case err == nil:
-			r.AuditID = e.ID
-		case errors.Is(err, ErrNoMetadata):
-			r.AuditError = err.Error()
-		default:
+		if err := save(ctx); err != nil {
 			return Result{}, fmt.Errorf("operator: %s: nothing was changed, because the audit log cannot be written: %w", a, err)
 		}
+		r.AuditID = e.ID
 	}
 	err := change(r, func() {
 		if r.AuditID != "" && time.Since(e.UpdatedAt) >= auditInterval {

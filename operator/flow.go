@@ -3,7 +3,6 @@ package operator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -220,13 +219,13 @@ func (t *tracer) readGroups(ctx context.Context, o *Operator) (err error) {
 		return err
 	}
 	g.instances = WithoutSilent(g.instances)
-	if g.removals, err = o.lastRemovals(ctx); err != nil && !errors.Is(err, ErrNoMetadata) {
+	if g.removals, err = o.lastRemovals(ctx); err != nil {
 		return err
 	}
 	if g.stopped, err = o.stoppedGroups(ctx, g.instances); err != nil {
 		return err
 	}
-	if g.pauses, err = o.Pauses(ctx); err != nil && !errors.Is(err, ErrNoMetadata) {
+	if g.pauses, err = o.Pauses(ctx); err != nil {
 		return err
 	}
 	t.mu.Lock()

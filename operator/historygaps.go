@@ -3,7 +3,6 @@ package operator
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -66,9 +65,6 @@ func (o *Operator) historyGaps(ctx context.Context, f Filter, instances []Instan
 	}
 	g.periods = append(g.periods, runningRetentions(f, instances, g.assumed)...)
 	entries, err := o.store.FindEntries(ctx, metadata.Deletions, []string{deletionName(f.Group)})
-	if errors.Is(err, ErrNoMetadata) {
-		return g, nil
-	}
 	if err != nil || len(entries) == 0 {
 		return g, err
 	}
@@ -91,7 +87,7 @@ func (o *Operator) assumedRetention(ctx context.Context, f Filter) (time.Duratio
 // storedRetentions returns the periods that the scope's instances have recorded, whether or not they still run.
 func (o *Operator) storedRetentions(ctx context.Context, f Filter) (periods []retentionPeriod, _ error) {
 	stored, err := metadata.Open[metadata.Retention](o.store, metadata.Retentions).All(ctx)
-	if err != nil && !errors.Is(err, ErrNoMetadata) {
+	if err != nil {
 		return nil, err
 	}
 	for _, r := range stored {
@@ -107,7 +103,7 @@ func (o *Operator) storedRetentions(ctx context.Context, f Filter) (periods []re
 func runningRetentions(f Filter, instances []Instance, assumed time.Duration) (periods []retentionPeriod) {
 	for _, in := range instances {
 		switch {
-		case f.Box == Received && !in.Unreported && !in.Serves(f.Group):
+		case f.Box == Received && !in.Serves(f.Group):
 		case in.SucceedMessageExpiredAfter == 0:
 			periods = append(periods, retentionPeriod{retention: assumed})
 		default:
@@ -149,7 +145,7 @@ func (c *change) noteDeletion(ctx context.Context, f Filter) error {
 	}
 	deletions := metadata.Open[time.Time](c.store, metadata.Deletions)
 	for group, at := range deletedAt {
-		if err := deletions.Put(ctx, deletionName(group), at, defaultAuditRetention); err != nil && !errors.Is(err, ErrNoMetadata) {
+		if err := deletions.Put(ctx, deletionName(group), at, defaultAuditRetention); err != nil {
 			return err
 		}
 	}

@@ -49,9 +49,7 @@ func (o *Operator) names(ctx context.Context, text string) (names []Name, err er
 	for _, in := range instances {
 		add(KindVersion, in.Version)
 		add(KindVersion, in.AlsoVersions...)
-		if !in.Unreported {
-			add(KindInstance, in.ID, in.Host, in.Program, strconv.Itoa(in.PID), fmt.Sprintf("%s@%s (pid %d)", in.Program, in.Host, in.PID))
-		}
+		add(KindInstance, in.ID, in.Host, in.Program, strconv.Itoa(in.PID), fmt.Sprintf("%s@%s (pid %d)", in.Program, in.Host, in.PID))
 		for _, s := range in.Subscriptions {
 			add(KindTopic, s.Topic)
 			add(KindGroup, s.Group)
@@ -65,7 +63,7 @@ func (o *Operator) names(ctx context.Context, text string) (names []Name, err er
 			}
 		}
 	}
-	if !slices.ContainsFunc(instances, func(in Instance) bool { return !in.Unreported }) {
+	if len(instances) == 0 {
 		links, err := o.links(ctx)
 		if err != nil {
 			return nil, err

@@ -271,21 +271,3 @@ func TestNewRefusesANilStorage(t *testing.T) {
 		t.Errorf("New(nil): %v", err)
 	}
 }
-
-// withoutMetadata is a storage whose metadata table is missing.
-type withoutMetadata struct{ storage.Storage }
-
-func (withoutMetadata) PutEntry(context.Context, storage.Entry, time.Duration) error {
-	return storage.ErrNoMetadata
-}
-
-func TestAChangeWorksWithoutTheAuditLog(t *testing.T) {
-	t.Parallel()
-	d := newFixture(t)
-	d.failed(t, 2, "a")
-	op, err := operator.New(withoutMetadata{d.store}, operator.Config{})
-	must(t, err)
-	if r, err := op.RetryMatching(t.Context(), stateIs(), operator.Bulk{}); err != nil || r.Done != 2 || r.AuditError == "" {
-		t.Errorf("got %+v, %v; want 2 retries and an AuditError", r, err)
-	}
-}

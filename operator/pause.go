@@ -32,7 +32,7 @@ type PauseOptions struct {
 // handlers finish, and other messages wait in the inbox or the broker.
 //
 // The group is the full name, including Options.GroupNamePrefix. Result.Done is 0 if it
-// was paused already. Pause can fail with ErrUnknownGroup or ErrNoMetadata.
+// was paused already. Pause can fail with ErrUnknownGroup.
 func (o *Operator) Pause(ctx context.Context, group string, opts PauseOptions) (Result, error) {
 	paused, err := o.isPaused(ctx, group, opts.Force)
 	if err != nil || paused {
@@ -74,7 +74,7 @@ func (o *Operator) changeGroup(ctx context.Context, a Action, target string, cha
 	})
 }
 
-// Pauses returns the paused groups, sorted by name. It can fail with ErrNoMetadata.
+// Pauses returns the paused groups, sorted by name.
 func (o *Operator) Pauses(ctx context.Context) ([]Pause, error) {
 	list, err := o.pauses.All(ctx)
 	if err != nil {

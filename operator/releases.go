@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/capbus/gocap/internal/metadata"
@@ -19,7 +18,7 @@ func (o *Operator) releasesOf(ctx context.Context, group string, instances []Ins
 		return nil, nil
 	}
 	known, err := metadata.Open[metadata.KnownGroup](o.store, metadata.KnownGroups).All(ctx)
-	if err != nil && !errors.Is(err, ErrNoMetadata) {
+	if err != nil {
 		return nil, err
 	}
 	for _, g := range known {

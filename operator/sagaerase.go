@@ -78,9 +78,6 @@ func (o *Operator) eraseRun(ctx context.Context, saga *sagastate.Saga) (Result, 
 			}
 		}
 		_, err := o.eraseAuditValues(ctx, func(of, _ string) bool { return strings.HasPrefix(of, target) })
-		if errors.Is(err, ErrNoMetadata) {
-			return nil // Result.AuditError reports it
-		}
 		return err
 	})
 }

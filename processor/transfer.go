@@ -56,6 +56,14 @@ func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, r
 		chosen := subscribers[rand.IntN(len(subscribers))] //nolint:gosec // any one
 		err = d.transfer(ctx, chosen, rows)
 	case err == nil && !delegate:
+		var stored bool
+		if stored, err = d.storeForAbsent(ctx, rows); stored {
+			stage.Advance()
+			return
+		}
+		if err != nil {
+			break
+		}
 		awaited := slices.ContainsFunc(lost, func(w localqueue.Worker) bool { return w.Groups.Take(topic) })
 		for _, r := range rows {
 			if awaited {
@@ -77,6 +85,30 @@ func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, r
 	for _, r := range rows {
 		d.executor.Release(r.Row) // if it is still this instance's, the next scan finds it
 	}
+}
+
+// storeForAbsent records rows as sent if a subscription without an instance has got them.
+func (d *Dispatcher) storeForAbsent(ctx context.Context, refused []refusedRow) (stored bool, err error) {
+	if d.cfg.StoreUnroutable == nil {
+		return false, nil
+	}
+	rows := make([]*engine.Row, len(refused))
+	msgs := make([]*transport.Message, len(refused))
+	for i, r := range refused {
+		rows[i] = r.Row
+		if msgs[i], err = message(r.Record); err != nil {
+			return false, err
+		}
+		if d.cfg.Stamp != nil {
+			d.cfg.Stamp(msgs[i])
+		}
+	}
+	if stored, err = d.cfg.StoreUnroutable(ctx, msgs); stored {
+		d.untaken.sent(rows)
+		d.unsent.sent(rows)
+		d.executor.Succeeded(d.cfg.KeepSent, rows...)
+	}
+	return stored, err
 }
 
 // transfer gives rows to another owner, together with this instance's later rows of their keys. Those would

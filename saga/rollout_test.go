@@ -10,9 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/saga"
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -80,23 +78,6 @@ func TestChangeWithoutANewVersionIsRefusedWhileBothRun(t *testing.T) {
 		changed.Version = 2
 		captest.NewWith(w.T, w.options("coordinator", w.states), abc().Coordinator(), changed.Coordinator())
 		w.after(2*time.Minute, saga.Completed, "do-a do-b do-c")
-	})
-}
-
-func TestChangeWithoutANewVersionIsRefusedWithoutMetadata(t *testing.T) {
-	t.Parallel()
-	inWorld(t, abc(), func(w *world) {
-		if err := w.tryStart(extended().Coordinator()); !errors.Is(err, saga.ErrOtherDefinition) {
-			w.Errorf("beside the old definition: %v", err)
-		}
-		w.must(errors.Join(w.tryStart(abc().Coordinator()), w.coordinator.Stop(w.Context()), w.tryStart(extended().Coordinator())))
-	}, func(o *cap.Options) {
-		o.Storage = faultstore.Wrap(o.Storage, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
-			if strings.Contains(c.Method, "Entr") {
-				return storage.ErrNoMetadata
-			}
-			return nil
-		}})
 	})
 }
 

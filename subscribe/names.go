@@ -5,7 +5,30 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/capbus/gocap/internal/consumer"
 )
+
+// Unrelated declares that the subscription is not a deployed one under a new name or in a new group. Start asks for
+// it if the program lacks that other subscription, and both take a topic. Each of them then gets every message.
+//
+// other is the name of that subscription. If it has the same name in another group, other is that group.
+// Either of the two may have the option, and it may be given several times.
+func Unrelated(other string) Option {
+	return func(s *Subscription) {
+		s.check(other != "", "Unrelated: the name is empty")
+		s.unrelated = append(slices.Clip(s.unrelated), other)
+	}
+}
+
+// unrelatedOf returns each name also with the prefix that it has if it is that of a group.
+func (c *routeBuilder) unrelatedOf(s Subscription) []string {
+	names := slices.Clone(s.unrelated)
+	for _, name := range s.unrelated {
+		names = append(names, consumer.WithPrefix(c.GroupPrefix, name))
+	}
+	return slices.Compact(names)
+}
 
 // errNoGroup warns of a new name, because a deployed service must keep its queue.
 func errNoGroup(s Subscription) error {

@@ -2,6 +2,8 @@ package capshard_test
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,4 +46,19 @@ func TestShardPassesOnAReplyToTheAPI(t *testing.T) {
 			t.Fatalf("the reply is %q (%v)", reply, err)
 		}
 	})
+}
+
+func TestProcessesWhoseGroupsMissMessagesAreNoted(t *testing.T) {
+	t.Parallel()
+	for topic, noted := range map[string]bool{"order": true, "#": true, "mail": false} {
+		synctest.Test(t, func(t *testing.T) {
+			first := newService(t)
+			other := first.process()
+			first.start(subscribe.To("order", first.handle))
+			other.start(subscribe.To(topic, other.handle, subscribe.Group("mail"), subscribe.Name("mail")))
+			if notes := first.Home().Health(t.Context()).Notes; strings.Contains(fmt.Sprint(notes), "shares these tables") != noted {
+				t.Errorf("beside a group on %s, the notes are %q", topic, notes)
+			}
+		})
+	}
 }

@@ -58,7 +58,7 @@ func TestNewHandlerInAnOrderNeedsTimeAndEveryShard(t *testing.T) {
 		s.cfg.Options.Registry = &subscribe.Registry{}
 		next, err := capshard.New(s.cfg)
 		must(t, err)
-		brief, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		brief, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 		defer cancel()
 		wantText(t, next.Start(brief), "give Start at least 15s")
 		s.down.Store(true)

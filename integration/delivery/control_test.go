@@ -107,7 +107,7 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 	}
 }
 
-func TestRenamedSubscriptionFindsItsHeldKeyInALargeInbox(t *testing.T) {
+func TestJoinedOrderFindsItsHeldKeyInALargeInbox(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	store, queue := harness.NewStore(t, "sqlite"), memqueue.New(memqueue.Config{})
@@ -116,22 +116,22 @@ func TestRenamedSubscriptionFindsItsHeldKeyInALargeInbox(t *testing.T) {
 		INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at, headers, body)
 		SELECT CAST(printf('%016d', i) AS BLOB), 'v1', 'g', 's', 'done', printf('%06d', i), 2, 0, 0, 1 << 60, x'', x'' FROM n`).Error)
 	var handled harness.Journal
-	start := func(name string) *cap.Bus {
+	start := func(order subscribe.Option) *cap.Bus {
 		return harness.StartBus(t, store, queue, harness.WithSubscriptions(harness.Subscribe("a", func(ctx context.Context, s string) error {
 			if s == "bad" {
 				return subscribe.Reject(errors.New("bad"))
 			}
 			return handled.Handle(ctx, s)
-		}, subscribe.Name(name), subscribe.Ordered(), subscribe.HoldOnFailure())))
+		}, order, subscribe.HoldOnFailure())))
 	}
-	old := start("old")
+	old := start(subscribe.Ordered())
 	op, err := old.Operator()
 	harness.Must(t, err)
 	publishWithKey(t, old, "bad")
 	waitReceived(t, op, 1, operator.Failed)
 	harness.Stop(t, old)
 
-	bus := start("new")
+	bus := start(subscribe.OrderedWith("new"))
 	publishWithKey(t, bus, "behind")
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "a", "other key", cap.WithKey("l")))
 	handled.Wait(t, 1)
@@ -140,7 +140,7 @@ func TestRenamedSubscriptionFindsItsHeldKeyInALargeInbox(t *testing.T) {
 	}
 }
 
-func TestEraseReportsAttemptsThatItCannotReach(t *testing.T) {
+func TestEraseNeedsTheMetadataTable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	dsn, role := harness.NewDSN(t, "postgres"), "eraser_"+cap.NewID()[24:]
@@ -156,12 +156,7 @@ func TestEraseReportsAttemptsThatItCannotReach(t *testing.T) {
 	harness.Must(t, err)
 	publishWithKey(t, bus, "1")
 	id := waitReceived(t, op, 1, operator.Failed)[0].ID
-	if res, err := op.Erase(t.Context(), operator.Received, id); res.Done != 1 || !errors.Is(err, fs.ErrPermission) {
+	if res, err := op.Erase(t.Context(), operator.Received, id); res.Done != 0 || !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("without access, Erase returned %+v, %v", res, err)
-	}
-	harness.Stop(t, bus)
-	harness.ExecPostgres(t, dsn, "DROP TABLE cap_bus_metadata")
-	if res, err := op.Erase(t.Context(), operator.Received, id); res.Done != 1 || err != nil {
-		t.Errorf("without the table, Erase returned %+v, %v", res, err)
 	}
 }

@@ -182,7 +182,7 @@ func TestShortJobSendsWhatItCommitted(t *testing.T) {
 	})
 }
 
-func TestMessagesFollowAChangedSubscription(t *testing.T) {
+func TestMessagesFollowTheirHandlerIntoAnOrder(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
@@ -202,7 +202,7 @@ func TestMessagesFollowAChangedSubscription(t *testing.T) {
 		})
 		harness.Stop(t, old.Bus)
 
-		s := open(harness.WithSubscriptions(harness.Subscribe("#", kept.Handle), harness.Subscribe("order.*", changed.Handle, subscribe.Ordered())))
+		s := open(harness.WithSubscriptions(harness.Subscribe("#", kept.Handle), harness.Subscribe("order.placed", changed.Handle, subscribe.OrderedWith("orders"))))
 		changed.Wait(t, 2)
 		testwait.Eventually(t, "Health notes the failed message", func() bool {
 			return strings.Contains(fmt.Sprint(s.Bus.Health(t.Context()).Notes), "1 received messages have failed permanently")
@@ -219,18 +219,18 @@ func TestMessagesFollowAChangedSubscription(t *testing.T) {
 	})
 }
 
-func TestServicesThatShareTablesButNotTheirMemqueueAreNoted(t *testing.T) {
+func TestServicesThatShareTablesButNotTheirMemqueueGetEveryMessage(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
 		t.Helper()
-		first := open(harness.WithSubscriptions(harness.Subscribe("order", new(harness.Journal).Handle)))
-		second := open(harness.WithSubscriptions(harness.Subscribe("#", new(harness.Journal).Handle, subscribe.Group("mail"))), harness.WithQueue(memqueue.New(memqueue.Config{})))
-		noted := func() bool {
-			return strings.Contains(fmt.Sprint(first.Bus.Health(t.Context()).Notes), "shares these tables")
-		}
-		testwait.Eventually(t, "the other service is noted", noted)
-		harness.Stop(t, second.Bus)
-		testwait.Eventually(t, "the note is gone", func() bool { return !noted() })
+		var orders, mails harness.Journal
+		first := open(harness.WithSubscriptions(harness.Subscribe("order", orders.Handle)))
+		open(harness.WithSubscriptions(harness.Subscribe("#", mails.Handle, subscribe.Group("mail"))), harness.WithQueue(memqueue.New(memqueue.Config{})))
+		harness.Must(t, first.Bus.Publish(t.Context(), cap.NoTx, "order", "1"))
+		orders.Wait(t, 1)
+		mails.Wait(t, 1)
+		orders.Exactly(t, []string{"1"})
+		mails.Exactly(t, []string{"1"})
 	})
 }

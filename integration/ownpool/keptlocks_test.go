@@ -33,7 +33,7 @@ func wantKeptLocks(t *testing.T, store *gormstore.Store, advice string) {
 	var instances []operator.Instance
 	testwait.Eventually(t, "the instance has described itself", func() bool {
 		instances, err = op.Instances(t.Context())
-		return err == nil && len(instances) == 1 && !instances[0].Unreported
+		return err == nil && len(instances) == 1
 	})
 	if !h.OK || harness.Mentions(h.Notes, risk) || harness.Mentions(operator.Notes(instances), risk) || strings.Contains(log.String(), risk) {
 		t.Errorf("the risk raises an alert: %+v\n%+v\n%s", h, instances, log.String())

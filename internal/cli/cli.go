@@ -155,7 +155,7 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	group("Inspect", a.statsCommand(), a.keysCommand(), a.tenantsCommand(), a.failuresCommand(), a.listCommand(), a.searchCommand(), a.showCommand(), a.flowCommand(),
 		a.exportCommand(), a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand(), a.contractsCommand(), a.dashboardCommand())
 	group("Change", a.retryCommand(), a.editCommand(), a.runNowCommand(), a.giveUpCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.eraseCommand(), a.eraseAuditCommand(),
-		a.pauseCommand(), a.resumeCommand(), a.workersCommand(), a.sagaCommand(), a.scheduleCommand(), a.migrateCommand(), a.importCommand())
+		a.pauseCommand(), a.resumeCommand(), a.unsubscribeCommand(), a.workersCommand(), a.sagaCommand(), a.scheduleCommand(), a.migrateCommand(), a.importCommand())
 	return root
 }
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -170,7 +169,7 @@ func (db database) readAll(ctx context.Context, id string) ([]fullMessage, error
 			return nil, err
 		}
 		full[i] = withBodyJSON(row)
-		if full[i].LastAttempts, err = db.Attempts(ctx, row); err != nil && !errors.Is(err, operator.ErrNoMetadata) {
+		if full[i].LastAttempts, err = db.Attempts(ctx, row); err != nil {
 			return nil, err
 		}
 	}

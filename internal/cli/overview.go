@@ -48,6 +48,7 @@ func (a *app) statsCommand() *cobra.Command {
 			}
 			defer a.noteSubscriptionPauses(all)
 			defer a.notePausedSchedules(all)
+			defer a.noteAbsentSubscriptions(all)
 			t, paused := statsTable(all)
 			if bySubscription {
 				t = subscriptionsTable(all)
@@ -114,9 +115,6 @@ func statsTable(all []serviceStats) (_ table, paused bool) {
 const pausedBacklog = "new messages that wait in the broker are not counted as scheduled"
 
 func describeInstance(in operator.Instance) string {
-	if in.Unreported {
-		return "(does not report)"
-	}
 	name := fmt.Sprintf("%s on %s, pid %d", in.Program, in.Host, in.PID)
 	if in.Silent {
 		return name + " (silent)"

@@ -3,7 +3,6 @@ package metadata
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 
 	"github.com/capbus/gocap/storage"
@@ -15,8 +14,7 @@ const (
 	QueuePositions = "queue-positions" // see transport.Source.Positions
 )
 
-// QueueNote is a transport.Note about a group's queue on one broker. Without access to the metadata
-// table, it stays empty.
+// QueueNote is a transport.Note about a group's queue on one broker.
 type QueueNote struct {
 	Store       storage.Metadata
 	Kind        string
@@ -32,19 +30,12 @@ func (n QueueNote) name() string {
 func (n QueueNote) Read(ctx context.Context) ([]byte, error) {
 	found, err := n.Store.FindEntries(ctx, n.Kind, []string{n.name()})
 	if err != nil || len(found) == 0 {
-		return nil, unlessNoTable(err)
+		return nil, err
 	}
 	return found[0].Value, nil
 }
 
 // Write implements transport.Note.
 func (n QueueNote) Write(ctx context.Context, value []byte) error {
-	return unlessNoTable(n.Store.PutEntry(ctx, storage.Entry{Kind: n.Kind, Name: n.name(), Value: value}, 0))
-}
-
-func unlessNoTable(err error) error {
-	if errors.Is(err, storage.ErrNoMetadata) {
-		return nil
-	}
-	return err
+	return n.Store.PutEntry(ctx, storage.Entry{Kind: n.Kind, Name: n.name(), Value: value}, 0)
 }

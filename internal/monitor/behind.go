@@ -3,7 +3,6 @@ package monitor
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage"
 )
 
 // catchUp returns the time in which a receiver gets the duplicates that an outage has left. Those of the outbox
@@ -36,9 +34,7 @@ func (m *Monitor) GroupsBehind(ctx context.Context, c *consumer.Consumer) ([]str
 	catchUp := m.catchUp()
 	own := c.ReceivingFor()
 	behind, err := m.groupsWithoutInstance(ctx, catchUp)
-	if errors.Is(err, storage.ErrNoMetadata) && len(own) > 0 {
-		behind = map[string]bool{}
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	for group, receiving := range own {

@@ -284,7 +284,7 @@ func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q stor
 type subscription struct{ group, subscriber string }
 
 // served finds the subscriptions that another live member works on: it owns
-// unfinished rows of them, without a key.
+// unfinished rows of them, without a key. It adds those that q spares.
 func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query) (map[subscription]bool, error) {
 	numbers, err := dialect.ReadAll[int64](ctx, db, m.s.d.OtherOwners(m.box, m.version, m.owner))
 	if err != nil {
@@ -301,6 +301,9 @@ func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query
 				found[subscription{queue.Group, name}] = name != ""
 			}
 		}
+	}
+	for _, s := range q.Spared {
+		found[subscription{s.Group, s.Subscriber}] = true
 	}
 	return found, nil
 }

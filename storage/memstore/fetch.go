@@ -156,7 +156,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 			continue
 		}
 		before := len(l.rows)
-		l.queue(m.orphans(queue, q.Stale > 0), s.from(queue.After), queue.Limit, take)
+		l.queue(m.orphans(queue, q), s.from(queue.After), queue.Limit, take)
 		if q.Stale > 0 {
 			m.staleHeads(l, queue, queue.Limit-(len(l.rows)-before), take)
 		}
@@ -175,8 +175,8 @@ func (m *member) take(r *row) {
 }
 
 // orphans returns the rows of a queue that have no live owner, an order each
-// owner. With group, of every subscriber of its group.
-func (m *member) orphans(queue storage.Lane, group bool) []*order {
+// owner. With q.Stale, of every subscriber of its group.
+func (m *member) orphans(queue storage.Lane, q storage.Query) []*order {
 	want := queueKey{m.in.Version, queue.Group, queue.Subscriber}
 	var orders []*order
 	add := func(owners map[int64]*order) {
@@ -186,16 +186,20 @@ func (m *member) orphans(queue storage.Lane, group bool) []*order {
 			}
 		}
 	}
-	if !group {
+	if q.Stale == 0 {
 		add(m.t.queues[want])
 		return orders
 	}
 	for key, owners := range m.t.queues {
-		if key.version == want.version && key.group == want.group && !m.served(key, owners) {
+		if key.version == want.version && key.group == want.group && !m.served(key, owners) && !spares(q, key) {
 			add(owners)
 		}
 	}
 	return orders
+}
+
+func spares(q storage.Query, key queueKey) bool {
+	return slices.Contains(q.Spared, storage.SubscriptionName{Group: key.group, Subscriber: key.subscriber})
 }
 
 // served reports whether another live member works on a subscription.

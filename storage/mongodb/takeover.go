@@ -80,6 +80,9 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query, locks takeover
 		return r.lives(d.Owner) || d.dueAt() > by || laneOf(d, q) < 0 || !locks.Allow(d.Group, d.Subscriber, d.Owner)
 	})
 	if q.Stale > 0 {
+		orphans = slices.DeleteFunc(orphans, func(d *message) bool {
+			return slices.Contains(q.Spared, storage.SubscriptionName{Group: d.Group, Subscriber: d.Subscriber})
+		})
 		if orphans, err = m.unserved(ctx, r, heads, orphans); err != nil {
 			return nil, err
 		}

@@ -11,7 +11,7 @@ import (
 
 // grants are those that docs/databases.md lists.
 const grants = `GRANT USAGE ON SCHEMA app TO %role;
-GRANT SELECT, INSERT, UPDATE, DELETE ON app.cap_published, app.cap_received, app.cap_instances, app.cap_lock TO %role;
+GRANT SELECT, INSERT, UPDATE, DELETE ON app.cap_published, app.cap_received, app.cap_instances, app.cap_lock, app.cap_bus_metadata TO %role;
 GRANT SELECT ON app.cap_migrations TO %role`
 
 // newRole makes a role that may do nothing in the database of the DSN, with the

@@ -185,6 +185,7 @@ func takeOverLimitMutants() []mutant {
 		}},
 		{"age ignored", "stale/age", taking(func(q *query) { q.Stale = 0 })},
 		{"age ignored, all taken", "stale/group", taking(func(q *query) { q.Stale = min(q.Stale, 1) })},
+		{"nothing spared", "stale/spared", taking(func(q *query) { q.Spared = nil })},
 		{"every subscriber always", "stale/queue-without", taking(func(q *query) { q.Stale = max(q.Stale, 1) })},
 		{"by id only what is due", "takeover/by-id", taking(func(q *query) {
 			if len(q.IDs) > 0 {

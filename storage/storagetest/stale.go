@@ -12,6 +12,7 @@ func staleCases() []testCase {
 		{"stale/age", why, staleAge},
 		{"stale/group", why, staleGroup},
 		{"stale/served", "A subscription of which another live member owns rows is served, and left alone.", staleServed},
+		{"stale/spared", "The subscriptions in Spared are left alone, and do not use up the limit.", staleSpared},
 		{"stale/queue-without", "Each subscription is a queue: without Stale a queue matches its subscriber alone.", staleWithout},
 	}
 }
@@ -84,6 +85,25 @@ func staleServed(e *env) {
 		return len(got) >= 2
 	})
 	e.wantSet("of the one that is no longer served", got, left, own)
+}
+
+func staleSpared(e *env) {
+	dead, heir := e.join(storage.Inbox), e.join(storage.Inbox)
+	e.accept(dead, e.delivery("g", "kept"), e.keyedDelivery("g", "kept", "k"))
+	plain, keyed := e.delivery("g", "other"), e.keyedDelivery("g", "other", "k")
+	e.accept(dead, plain, keyed)
+	e.leave(dead)
+	q := storage.Query{
+		Lanes: []storage.Lane{{Group: "g", Limit: 1}}, Stale: time.Millisecond,
+		Spared: []storage.SubscriptionName{{Group: "g", Subscriber: "kept"}, {Group: "h", Subscriber: "other"}},
+	}
+	var got []*storage.Record
+	e.eventually("two rows are due for a millisecond", func() bool {
+		got = append(got, e.takeOver(heir, q)...)
+		return len(got) >= 2
+	})
+	got = append(got, e.takeOver(heir, q)...)
+	e.wantSet("of the subscription that is not spared", got, plain, keyed)
 }
 
 func staleWithout(e *env) {

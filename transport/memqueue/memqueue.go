@@ -100,6 +100,19 @@ func (q *Queue) HasGroups() bool {
 	return len(q.groups) > 0
 }
 
+// GroupsOf returns the groups that would get a message of the topic now. A bus stores the message itself for
+// the other groups on its tables.
+func (q *Queue) GroupsOf(topic string) (groups []string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for name, g := range q.groups {
+		if g.takes(topic) {
+			groups = append(groups, name)
+		}
+	}
+	return groups
+}
+
 // String names the queue. Without it, package fmt would read the queue's state without its lock.
 func (q *Queue) String() string { return "memqueue" }
 

@@ -151,7 +151,7 @@ func TestTopicOfAnOrderWaitsForAnInstanceThatHasIt(t *testing.T) {
 	inService(t, func(s *service) {
 		var j journal
 		subs := j.products(subscribe.Sequential("products"))
-		old := s.start(nil, subs[0])
+		s.start(nil, subs[0])
 		pass(time.Second)
 		current := s.start(nil, subs...)
 		s.deliver("", lifecycles(0, 5)...)
@@ -162,9 +162,8 @@ func TestTopicOfAnOrderWaitsForAnInstanceThatHasIt(t *testing.T) {
 		s.deliver("", "deleted 5", "created 6")
 		pass(time.Second)
 		s.must(current.Stop(s.Context()))
-		pass(10 * time.Minute)
+		pass(50 * time.Second) // as in a restart
 		s.wantCalls(&j)
-		wantText(s, old.Health(s.Context()).Notes, "start an instance with topic deleted")
 		s.start(nil, subs...)
 		pass(3 * time.Minute)
 		s.wantCalls(&j, "deleted 5", "created 6")

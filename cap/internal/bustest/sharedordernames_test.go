@@ -92,7 +92,7 @@ func TestMessagesFollowTheirHandlerOutOfAnOrder(t *testing.T) {
 		s.wantCalls(&j, "created 0", "deleted 0", "created 1")
 
 		without := s.start(nil, subs[0], all)
-		pass(5 * time.Minute)
+		pass(30 * time.Second)
 		s.wantCalls(&j)
 		s.must(without.Stop(s.Context()))
 
@@ -130,9 +130,9 @@ func TestOrderReportsAMessageThatAnImportedMarkDrops(t *testing.T) {
 	})
 }
 
-func TestMessageOfARemovedSubscriptionRepeatsNoRenamedHandler(t *testing.T) {
+func TestMessageOfADroppedSubscriptionRepeatsNoChangedHandler(t *testing.T) {
 	t.Parallel()
-	for _, change := range []subscribe.Option{subscribe.Sequential("products"), subscribe.Name("new")} {
+	for _, change := range []subscribe.Option{subscribe.Sequential("products"), subscribe.Ordered()} {
 		inService(t, func(s *service) {
 			var j journal
 			old := s.start(defaultRetries, subscribe.To("#", failAlways), subscribe.To("created", j.handle, subscribe.Name("old")))
@@ -153,10 +153,10 @@ func TestPatternOfAnotherReleaseTakesNoMessageFromAnOrder(t *testing.T) {
 		subs := j.products(subscribe.Sequential("products"))
 		faulty := s.start(defaultRetries, subs[0], subscribe.To("deleted", failAlways, subscribe.Sequential("products")))
 		s.deliver("", "deleted 1")
-		s.start(nil, subs[0], subscribe.To("#", audit.handle))
+		s.start(nil, subs[0], subscribe.To("#", audit.handle, subscribe.Unrelated("products")))
 		s.must(faulty.Stop(s.Context()))
 		s.deliver("", "deleted 2", "created 3")
-		pass(5 * time.Minute)
+		pass(30 * time.Second)
 		s.start(nil, subs...)
 		pass(5 * time.Minute)
 		s.wantCalls(&j, "deleted 1", "deleted 2", "created 3")
@@ -164,14 +164,14 @@ func TestPatternOfAnotherReleaseTakesNoMessageFromAnOrder(t *testing.T) {
 	})
 }
 
-func TestHandlerIsAddedToAnOrderBesideARenamedPattern(t *testing.T) {
+func TestHandlerIsAddedToAnOrderBesideAPattern(t *testing.T) {
 	t.Parallel()
 	inService(t, func(s *service) {
 		var j, audit journal
 		order := subscribe.Sequential("products")
 		created := subscribe.To("created", j.handle, order)
 		s.start(nil, created, subscribe.To("stock.*", audit.handle))
-		s.start(nil, created, subscribe.To("stock.*", audit.handle, subscribe.Name("audit")), subscribe.To("stock.low", j.handle, order))
+		s.start(nil, created, subscribe.To("stock.*", audit.handle), subscribe.To("stock.low", j.handle, order))
 		s.deliver("", "stock.low 1", "created 2")
 		pass(3 * time.Minute)
 		s.wantCalls(&j, "stock.low 1", "created 2")

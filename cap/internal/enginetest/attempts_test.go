@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/internal/testkit/testenv"
@@ -178,11 +179,11 @@ func TestAFailureStormWritesTheLatestAttemptsAtABoundedRate(t *testing.T) {
 
 func TestAHistoryThatCannotBeWrittenStopsNothing(t *testing.T) {
 	t.Parallel()
-	for _, missing := range []bool{true, false} {
+	for _, fails := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			store := faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{PutEntry: func(ctx context.Context, e storage.Entry, _ time.Duration) error {
-				if missing {
-					return storage.ErrNoMetadata
+				if fails && e.Kind == metadata.Attempts {
+					return testrig.ErrInjected
 				}
 				if e.Kind == metadata.Attempts {
 					<-ctx.Done()

@@ -54,7 +54,7 @@ func TestDefaultOrderIsThatOfEachPublisher(t *testing.T) {
 			}
 			return j.Handler(ctx, version)
 		}))
-		other := r.Again(t, cap.Options{Storage: testrig.NewStore()}).Started(t)
+		other := r.Again(t, cap.Options{Storage: testrig.NewStore(), DefaultGroupName: "other"}).Started(t)
 		publishWithKey(t, other, "k", "2", "3")
 		testrig.Elapse(time.Second / 2)
 		publishWithKey(t, r, "k", "1")

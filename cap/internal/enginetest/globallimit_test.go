@@ -291,10 +291,10 @@ func TestClaimThatCouldNotBeDeletedDoesNotBlockItsInstance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var down atomic.Bool
-		down.Store(true)
 		p, opts := &partner{}, cap.Options{FallbackWindow: time.Minute}
 		opts.Storage = cutOff(memstore.New(memstore.Config{}), &down, "DeleteEntry")
 		r := testrig.Running(t, opts, subscribe.To("t", p.call, subscribe.GlobalConcurrency(1)))
+		down.Store(true)
 		for calls := 1; calls <= 2; calls++ {
 			testrig.PublishNumbers(t, r, "t", 1, 0)
 			if testrig.Elapse(3 * time.Second); p.calls() != calls {

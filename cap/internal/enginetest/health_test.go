@@ -125,13 +125,11 @@ func TestAGroupThatWasRenamedIsNoted(t *testing.T) {
 		testrig.MustDo(t, old.Stop(t.Context()))
 		r := old.Again(t, cap.Options{UnhandledAfter: time.Minute}, subscribe.To("t", refuse, subscribe.Group("new"), subscribe.Name("new"))).Started(t)
 		testrig.Elapse(time.Minute) // until the next try
-		if h := r.Health(t.Context()); len(h.Notes) != 0 {
-			t.Errorf("when it is due: %q", h.Notes)
-		}
+		testrig.WantOneWith(t, r.Health(t.Context()).Notes, "subscription t of group old has no instance")
 		testrig.Elapse(2 * time.Minute)
 		h := r.Health(t.Context())
 		testrig.WantHealth(t, "when it has waited", h, true, true, true)
-		if len(h.Notes) != 1 || !strings.Contains(h.Notes[0], "group old have waited") {
+		if len(h.Notes) != 2 || !strings.Contains(h.Notes[0], "group old have waited") {
 			t.Errorf("notes %q", h.Notes)
 		}
 	})

@@ -60,6 +60,8 @@ func TestRetryOfAMessageThatNoSubscriptionHadTaken(t *testing.T) {
 				r := publisher.Again(t, opts, other, subscribe.To("price", j.Handler, c.opts...)).Started(t)
 				testrig.Elapse(time.Minute)
 				testrig.MustDo(t, r.Stop(t.Context()))
+				_, err := remove(t, r, "price", operator.RemoveOptions{}) // its binding stays
+				testrig.MustDo(t, err)
 				if c.keyless {
 					testrig.MustDo(t, publisher.Publish(t.Context(), cap.NoTx, "price", "old"))
 				} else {

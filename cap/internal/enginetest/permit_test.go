@@ -194,7 +194,7 @@ func TestRateHoldsWhenMiddlewareReplacesTheContext(t *testing.T) {
 	})
 }
 
-func TestUnhandledAfterCountsFromWhenTheSubscriptionDisappeared(t *testing.T) {
+func TestUnhandledAfterEndsNoMessageOfAKilledSubscription(t *testing.T) {
 	t.Parallel()
 	withAndWithoutKeys(t, func(t *testing.T, keys int, opts ...subscribe.Option) {
 		t.Helper()
@@ -219,10 +219,8 @@ func TestUnhandledAfterCountsFromWhenTheSubscriptionDisappeared(t *testing.T) {
 		r.Again(t, options, subscribe.To("u", j.Handler, opts...)).Started(t)
 		testrig.Elapse(4 * time.Minute)
 		kill()
-		testrig.Elapse(170 * time.Second)
+		testrig.Elapse(6 * time.Minute)
 		wantFailed(0)
-		testrig.Elapse(3 * time.Minute)
-		wantFailed(30 - len(j.All()))
 	})
 }
 

@@ -155,6 +155,8 @@ func TestJobThatNoWorkerHasStaysUnroutable(t *testing.T) {
 		first := startProcess(t, tables, opts, subscribe.To("a", testrig.Discard[string]))
 		startProcess(t, tables, opts, subscribe.To("b", testrig.Discard[string]))
 		testrig.MustDo(t, gone.Stop(t.Context()))
+		_, err := remove(t, tables, "rare", operator.RemoveOptions{})
+		testrig.MustDo(t, err)
 		counter.reset()
 		testrig.MustDo(t, first.Publish(t.Context(), cap.NoTx, "rare", "x"))
 		testrig.Elapse(30 * time.Second)

@@ -29,7 +29,7 @@ func TestAllowUnroutableKeepsTheJobsOfAWorkerWithoutALease(t *testing.T) {
 			}
 			return nil
 		}})
-		worker := startProcess(t, tables, cap.Options{Storage: cutOff}, subscribe.To("job", j.Handler))
+		startProcess(t, tables, cap.Options{Storage: cutOff}, subscribe.To("job", j.Handler))
 		api := startProcess(t, tables, cap.Options{AllowUnroutable: true}, unrelated())
 		down.Store(true)
 		testrig.Elapse(time.Minute)
@@ -39,8 +39,7 @@ func TestAllowUnroutableKeepsTheJobsOfAWorkerWithoutALease(t *testing.T) {
 		testrig.Elapse(5 * time.Second)
 		testrig.WantNumbers(t, j, 10, 2)
 
-		testrig.MustDo(t, worker.Stop(t.Context()))
-		testrig.MustDo(t, api.Publish(t.Context(), cap.NoTx, "job", "discarded"))
+		testrig.MustDo(t, api.Publish(t.Context(), cap.NoTx, "unknown", "discarded"))
 		testrig.Elapse(metadata.SyncInterval)
 		wantUntroubled(t, api)
 	})
@@ -134,4 +133,53 @@ func TestDelayedJobsAndTimersOfAnAPIReachLateWorkers(t *testing.T) {
 		j.Want(t, "delayed", "timer")
 		wantUntroubled(t, api, other, worker)
 	})
+}
+
+func TestWorkerGetsTheJobsThatTheAPIAlsoSubscribesTo(t *testing.T) {
+	t.Parallel()
+	for name, option := range map[string]subscribe.Option{
+		"broadcast": subscribe.Broadcast(func(context.Context) {}), "another group": subscribe.Group("api"), "another name": subscribe.Name("api"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				seen, done := testrig.NewJournal(), testrig.NewJournal()
+				tables := testrig.New(t, cap.Options{})
+				api := startProcess(t, tables, cap.Options{}, subscribe.To("job", seen.Handler, option, subscribe.Unrelated("test")))
+				worker := startProcess(t, tables, cap.Options{}, subscribe.To("job", done.Handler, subscribe.Unrelated("api")))
+				testrig.PublishNumbers(t, api, "job", 50, 3)
+				testrig.Elapse(5 * time.Second)
+				testrig.WantNumbers(t, done, 50, 3)
+				testrig.MustDo(t, worker.Publish(t.Context(), cap.NoTx, "job", "50"))
+				testrig.Elapse(5 * time.Second)
+				testrig.WantNumbers(t, done, 51, 0)
+				testrig.WantNumbers(t, seen, 51, 0)
+				wantUntroubled(t, api, worker)
+			})
+		})
+	}
+}
+
+func TestJobsWaitForTheWorkerThatIsOff(t *testing.T) {
+	t.Parallel()
+	for _, group := range []string{"test", "reports"} {
+		for _, apiSubs := range []release{nil, {unrelated()}} {
+			synctest.Test(t, func(t *testing.T) {
+				mails, reports := testrig.NewJournal(), testrig.NewJournal()
+				tables, opts := testrig.New(t, cap.Options{}), cap.Options{AllowUnroutable: true, UnhandledAfter: time.Minute}
+				night := startProcess(t, tables, opts, subscribe.To("report", reports.Handler, subscribe.Group(group)))
+				day := startProcess(t, tables, opts, subscribe.To("mail", mails.Handler))
+				api := startProcess(t, tables, opts, apiSubs...)
+				testrig.MustDo(t, night.Stop(t.Context()))
+				testrig.PublishNumbers(t, api, "report", 20, 2)
+				testrig.PublishNumbers(t, api, "mail", 20, 2) // with the same keys
+				testrig.Elapse(10 * time.Minute)
+				testrig.WantNumbers(t, mails, 20, 2)
+				wantUntroubled(t, api, day)
+				testrig.MustDo(t, night.Start(t.Context()))
+				testrig.Elapse(5 * time.Second)
+				testrig.WantNumbers(t, reports, 20, 2)
+			})
+		}
+	}
 }

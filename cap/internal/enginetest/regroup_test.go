@@ -58,7 +58,6 @@ func TestAnotherProgramsGroupIsNoFormerDefaultGroup(t *testing.T) {
 
 func TestAChangeOfGroupIsRefused(t *testing.T) {
 	t.Parallel()
-	type release = []subscribe.Subscription
 	own := subscribe.Group("own")
 	stays, before, after := subscribe.To("a", chargeOrder), subscribe.To("b", chargeOrder), subscribe.To("b", chargeOrder, own)
 	for name, c := range map[string]struct {
@@ -72,15 +71,16 @@ func TestAChangeOfGroupIsRefused(t *testing.T) {
 		"renamed, with one more":             {release{before}, release{after, subscribe.To("c", shipOrder, own)}, true},
 		"added group":                        {release{stays, before}, release{stays, before, after}, false},
 		"another name":                       {release{stays, before}, release{stays, subscribe.To("b", chargeOrder, own, subscribe.Name("new"))}, false},
-		"role with fewer topics":             {release{stays, before}, release{after}, false},
-		"role with another wrapped function": {release{subscribe.To("b", inTx(chargeOrder))}, release{subscribe.To("b", inTx(shipOrder), own)}, false},
+		"role with fewer topics":             {release{stays, before}, release{after}, true},
+		"role with another wrapped function": {release{subscribe.To("b", inTx(chargeOrder))}, release{subscribe.To("b", inTx(shipOrder), own)}, true},
 		"renamed, with a wrapped function":   {release{subscribe.To("b", inTx(chargeOrder))}, release{subscribe.To("b", inTx(chargeOrder), own)}, true},
 		"role with another closure": {
 			release{subscribe.To("b", func(context.Context, string) error { return nil })},
 			release{subscribe.To("b", func(context.Context, string) error { return nil }, own)},
-			false,
+			true,
 		},
-		"role with other code": {release{before}, release{subscribe.To("b", shipOrder, own)}, false},
+		"role with other code": {release{before}, release{subscribe.To("b", shipOrder, own)}, true},
+		"unrelated role":       {release{before}, release{subscribe.To("b", chargeOrder, own, subscribe.Unrelated("test"))}, false},
 	} {
 		for _, fate := range []string{"runs", "has stopped", "was killed"} {
 			t.Run(name+"/the old instance "+fate, func(t *testing.T) {

@@ -85,11 +85,8 @@ func (b *Broadcast) Announce(ctx context.Context, rec *storage.Record) error {
 // Prepare skips the messages from before the start.
 func (b *Broadcast) Prepare(ctx context.Context) error {
 	rows, next, complete, err := b.feed.read(ctx, cursor{at: b.cfg.Created})
-	if err == nil {
-		err = b.cfg.Tables.check(ctx)
-	}
 	if err != nil {
-		return fmt.Errorf("subscribe.Broadcast needs the metadata table: %w", err)
+		return fmt.Errorf("read the recent broadcasts: %w", err)
 	}
 	b.cursor = next
 	b.since = next.at

@@ -73,12 +73,7 @@ func replyName(topic, tenantName string, request storage.ID) string {
 }
 
 // Prepare implements extension.Extension.
-func (r *Replies) Prepare(ctx context.Context) error {
-	if err := r.tables.check(ctx); err != nil {
-		return fmt.Errorf("subscribe.Replies needs the metadata table: %w", err)
-	}
-	return nil
-}
+func (*Replies) Prepare(context.Context) error { return nil }
 
 // Announce implements attempt.Route.Announce.
 func (r *Replies) Announce(ctx context.Context, rec *storage.Record) error {

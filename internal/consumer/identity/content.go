@@ -54,13 +54,13 @@ func canonicalJSON(body []byte) []byte {
 	return canonical
 }
 
-// isImported reports whether an inbox row was copied from CAP's tables, whose bodies have passed through the
+// IsImported reports whether an inbox row was copied from CAP's tables, whose bodies have passed through the
 // handler's type. Only those rows have a derived id, which is a UUID of version 8.
-func isImported(rec *storage.Record) bool { return rec.ID[6]>>4 == 8 }
+func IsImported(rec *storage.Record) bool { return rec.ID[6]>>4 == 8 }
 
 // KeepImported gives the copy of an imported row a derived id too.
 func KeepImported(original, duplicate *storage.Record) {
-	if isImported(original) {
+	if IsImported(original) {
 		duplicate.ID = ids.Derived(duplicate.ID.String())
 	}
 }

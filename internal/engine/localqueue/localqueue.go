@@ -3,7 +3,6 @@ package localqueue
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"sync"
@@ -62,7 +61,10 @@ func (g Groups) overlap(pattern string) bool {
 }
 
 // grouped is a queue that several buses can share, as memqueue is. It is an alias, so that a wrapper's As can provide it.
-type grouped = interface{ HasGroups() bool }
+type grouped = interface {
+	HasGroups() bool
+	GroupsOf(topic string) []string
+}
 
 // Queue is the in-process queue of a bus. It is safe for concurrent use.
 type Queue struct {
@@ -96,10 +98,23 @@ func (q *Queue) SetSources(sources []transport.Source) {
 // Groups returns those of this bus. The caller must not change them.
 func (q *Queue) Groups() Groups { return q.groups }
 
+// GroupsOf returns the groups to which the queue gives the messages of a topic. They include those of other buses.
+func (q *Queue) GroupsOf(topic string) (groups []string) {
+	if q.shared != nil {
+		return q.shared.GroupsOf(topic)
+	}
+	for name, patterns := range q.groups {
+		if (Groups{name: patterns}).Take(topic) {
+			groups = append(groups, name)
+		}
+	}
+	return groups
+}
+
 // Vacant reports that no bus subscribes to anything on the queue.
 func (q *Queue) Vacant() bool { return len(q.groups) == 0 && q.shared != nil && !q.shared.HasGroups() }
 
-// Describe stores the bus's groups under an outbox lease. Without groups or the metadata table, it does nothing.
+// Describe stores the bus's groups under an outbox lease. Without groups, it does nothing.
 func (q *Queue) Describe(ctx context.Context, lease *engine.Lease) error {
 	if len(q.groups) == 0 {
 		return nil
@@ -109,9 +124,6 @@ func (q *Queue) Describe(ctx context.Context, lease *engine.Lease) error {
 	w := Worker{Owner: lease.Number(), Version: lease.Version(), Queue: q.id, Groups: q.groups}
 	name := strconv.FormatInt(w.Owner, 10)
 	err := q.entries.Put(ctx, name, w, entryLife)
-	if errors.Is(err, storage.ErrNoMetadata) {
-		return nil
-	}
 	q.described.Store(name, true) // a failed call may have taken effect
 	return err
 }
@@ -127,14 +139,11 @@ func (q *Queue) Withdraw(ctx context.Context) {
 }
 
 // Workers returns the workers of a version that have another queue. A lost one has no live lease, but has not been
-// stopped: it has crashed, or cannot reach the database. Without the metadata table, there are none.
+// stopped: it has crashed, or cannot reach the database.
 func (q *Queue) Workers(ctx context.Context, version string) (live, lost []Worker, err error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	workers, err := q.entries.All(ctx)
-	if errors.Is(err, storage.ErrNoMetadata) {
-		return nil, nil, nil
-	}
 	workers = slices.DeleteFunc(workers, func(w Worker) bool { return w.Queue == q.id || w.Version != version })
 	if err != nil || len(workers) == 0 {
 		return nil, nil, err

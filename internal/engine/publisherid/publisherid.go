@@ -2,97 +2,62 @@
 package publisherid
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
+	"crypto/sha256"
 	"fmt"
 	"time"
 
-	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 
 // Length is that of an id.
 const Length = 16
 
-// The entry is a stored format. Its name is the id.
-const kind = "publisher"
-
+// The entries are a stored format.
 const (
-	// timeout bounds Load.
-	timeout = 20 * time.Second
-	// claimLease is how long a process that has crashed while storing the id keeps the others waiting.
-	claimLease   = 5 * time.Second
-	claimKind    = "publisher-claim"
-	maxClaims    = 1000
-	pollInterval = 20 * time.Millisecond
+	kind       = "publisher"        // the name is the id
+	choiceKind = "publisher-choice" // the value is the id that the first instance has chosen
+	choiceName = "id"
 )
 
-// Load returns the id, and stores one at first. It returns "" if the metadata table is not accessible.
-func Load(ctx context.Context, store storage.Metadata) (string, error) {
+// timeout bounds Load.
+const timeout = 20 * time.Second
+
+// Load returns the id, and stores one at first. A new id is derived from the name of the service, so that the
+// order of its keys survives a move to empty tables.
+func Load(ctx context.Context, store storage.Metadata, service string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	id, err := read(ctx, store)
-	if err == nil && id == "" {
-		id, err = create(ctx, store)
+	entries, err := store.Entries(ctx, storage.EntryQuery{Kind: kind, Limit: 1})
+	if err != nil {
+		return "", fmt.Errorf("read the id of the outbox: %w", err)
 	}
-	switch {
-	case errors.Is(err, storage.ErrNoMetadata):
-		return "", nil
-	case err != nil:
-		return "", fmt.Errorf("read or store the id of the outbox: %w", err)
+	if len(entries) > 0 {
+		return entries[0].Name, nil
+	}
+	id, err := choose(ctx, store, fmt.Sprintf("%X", sha256.Sum256([]byte(service)))[:Length])
+	if err == nil {
+		err = store.PutEntry(ctx, storage.Entry{Kind: kind, Name: id, Value: []byte("{}")}, 0)
+	}
+	if err != nil {
+		return "", fmt.Errorf("store the id of the outbox: %w", err)
 	}
 	return id, nil
 }
 
-func read(ctx context.Context, store storage.Metadata) (string, error) {
-	entries, err := store.Entries(ctx, storage.EntryQuery{Kind: kind, Limit: 1})
-	if len(entries) == 0 {
-		return "", err
-	}
-	return entries[0].Name, err
-}
-
-// create lets one of the instances that start together store the id, although the storage has no conditional insert.
-// An instance stores it only if it has written a claim, and has then seen no other. Of several claims, the lowest stays.
-func create(ctx context.Context, store storage.Metadata) (string, error) {
-	own := rand.Text()[:Length]
-	for claiming := true; ; backoff.Sleep(ctx, pollInterval) {
-		if claiming {
-			if err := store.PutEntry(ctx, storage.Entry{Kind: claimKind, Name: own, Value: []byte("{}")}, claimLease); err != nil {
-				return "", err
-			}
+// choose returns the proposal of the first instance that has made one.
+func choose(ctx context.Context, store storage.Metadata, proposal string) (string, error) {
+	for {
+		first, err := store.SwapEntry(ctx, storage.Entry{Kind: choiceKind, Name: choiceName, Value: []byte(proposal)}, nil)
+		if err != nil || first {
+			return proposal, err
 		}
-		rival, err := lowestRival(ctx, store, own)
+		chosen, err := store.FindEntries(ctx, choiceKind, []string{choiceName})
 		if err != nil {
 			return "", err
 		}
-		if id, err := read(ctx, store); err != nil || id != "" {
-			return id, err
-		}
-		switch {
-		case rival == "" && claiming:
-			return own, store.PutEntry(ctx, storage.Entry{Kind: kind, Name: own, Value: []byte("{}")}, 0)
-		case rival == "":
-			claiming = true
-		case rival < own && claiming:
-			claiming = false
-			err = store.DeleteEntry(ctx, claimKind, own)
-		}
-		if err = cmp.Or(err, ctx.Err()); err != nil {
-			return "", err
+		if len(chosen) > 0 {
+			return string(chosen[0].Value), nil
 		}
 	}
-}
-
-// lowestRival returns "" if there is no other claim.
-func lowestRival(ctx context.Context, store storage.Metadata, own string) (name string, _ error) {
-	claims, err := store.Entries(ctx, storage.EntryQuery{Kind: claimKind, Limit: maxClaims})
-	for _, claim := range claims { // in descending order
-		if claim.Name != own {
-			name = claim.Name
-		}
-	}
-	return name, err
 }

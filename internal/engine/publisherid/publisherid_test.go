@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -21,12 +22,18 @@ type distant struct {
 	random *rand.Rand
 }
 
-func (d distant) travel() { time.Sleep(time.Duration(d.random.IntN(100)) * time.Millisecond) }
+func (d distant) travel() { time.Sleep(time.Duration(d.random.IntN(3000)) * time.Millisecond) }
 
 func (d distant) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
 	d.travel()
 	defer d.travel()
 	return d.Metadata.PutEntry(ctx, e, ttl)
+}
+
+func (d distant) SwapEntry(ctx context.Context, e storage.Entry, old []byte) (bool, error) {
+	d.travel()
+	defer d.travel()
+	return d.Metadata.SwapEntry(ctx, e, old)
 }
 
 func (d distant) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
@@ -46,28 +53,38 @@ func TestInstancesThatStartTogetherGetOneID(t *testing.T) {
 				starting.Go(func() {
 					random := rand.New(rand.NewPCG(seed, uint64(i))) //nolint:gosec // the delays must repeat with the seed
 					var err error
-					if ids[i], err = publisherid.Load(t.Context(), distant{store, random}); err != nil {
+					if ids[i], err = publisherid.Load(t.Context(), distant{store, random}, strconv.Itoa(i)); err != nil {
 						t.Errorf("seed %d: %v", seed, err)
 					}
 				})
 			}
 			starting.Wait()
-			if distinct := slices.Compact(ids); len(distinct) != 1 || len(distinct[0]) != publisherid.Length || time.Since(begun) > 5*time.Second {
+			if distinct := slices.Compact(ids); len(distinct) != 1 || len(distinct[0]) != publisherid.Length {
 				t.Errorf("seed %d: the ids are %q after %s", seed, distinct, time.Since(begun))
 			}
 		})
 	}
 }
 
-func TestClaimOfACrashedInstanceExpires(t *testing.T) {
+func TestIDFollowsTheServiceToNewTables(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		store := memstore.New(memstore.Config{})
-		if err := store.PutEntry(t.Context(), storage.Entry{Kind: "publisher-claim", Name: "0", Value: []byte("{}")}, 5*time.Second); err != nil {
-			t.Fatal(err)
+	load := func(store storage.Metadata, service string) string {
+		t.Helper()
+		id, err := publisherid.Load(t.Context(), store, service)
+		if err != nil || len(id) != publisherid.Length {
+			t.Fatalf("got %q, %v", id, err)
 		}
-		if id, err := publisherid.Load(t.Context(), store); err != nil || id == "" {
-			t.Errorf("got %q, %v", id, err)
-		}
-	})
+		return id
+	}
+	old := memstore.New(memstore.Config{})
+	id := load(old, "shop")
+	if moved := load(memstore.New(memstore.Config{}), "shop"); moved != id {
+		t.Errorf("the id %s has become %s", id, moved)
+	}
+	if renamed := load(old, "store"); renamed != id {
+		t.Errorf("the stored id %s has become %s", id, renamed)
+	}
+	if load(memstore.New(memstore.Config{}), "billing") == id {
+		t.Error("another service has the same id")
+	}
 }

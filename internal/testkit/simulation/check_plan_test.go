@@ -13,16 +13,16 @@ import (
 
 // These checks follow docs/deploying.md and docs/ordering-reference.md.
 
-const (
-	learnTime  = 7 * time.Second  // in which running instances learn of a subscription
-	memoryTime = 55 * time.Second // for which they at least remember it
-	moveTime   = 2 * time.Minute  // in which a row moves to another subscription
-)
+// moveTime is the time in which a row moves to another subscription.
+const moveTime = 2 * time.Minute
 
-// checkNothingHasEnded verifies that no row is skipped or has failed before UnhandledAfter.
+// checkNothingHasEnded verifies that no row is skipped or has failed before UnhandledAfter, unless its order has
+// continued without its handler.
 func (f *fleet) checkNothingHasEnded() {
 	for _, rec := range f.store.Records(storage.Inbox) {
-		if rec.State() == storage.StateFailed || strings.HasPrefix(rec.LastError, "skipped") && rec.LastError != storage.ReplacedNote {
+		lostHandler := func(pattern string) bool { return transport.Match(pattern, rec.Topic) && f.wasAbsent(pattern) }
+		leftBehind := rec.Subscriber == planOrder && slices.ContainsFunc(disjointPatterns(), lostHandler)
+		if rec.State() == storage.StateFailed && !leftBehind || strings.HasPrefix(rec.LastError, "skipped") && rec.LastError != storage.ReplacedNote {
 			f.violate(wronglyFailed, "message %s of %s for %s has ended by %v: %s", rec.MessageID, rec.Topic, rec.Subscriber, f.now(), rec.LastError)
 		}
 	}
@@ -69,70 +69,54 @@ func (f *fleet) checkEffects() {
 // missingEffect returns a handler of the last release that must still get a message, or "".
 func (f *fleet) missingEffect(u *update) string {
 	for pattern := range f.current[0].program {
-		if len(u.effects[pattern]) == 0 && transport.Match(pattern, u.topic) && f.storedName(u, pattern) != "" && !f.replaced(u, pattern) && !f.hasLaterEffect(u, pattern) {
+		if len(u.effects[pattern]) == 0 && f.isOwed(u, pattern) && !f.hasLaterEffect(u, pattern) {
 			return pattern
 		}
 	}
 	return ""
 }
 
-// storedName returns the name under which the receiver had to store a message for a handler, or "".
-func (f *fleet) storedName(u *update, pattern string) string {
-	r := u.receiver
-	if r.has(pattern) {
-		return r.storedName(pattern)
-	}
-	matches := func(other string) bool { return r.has(other) && transport.Match(other, u.topic) }
-	for _, peer := range f.replicas {
-		known := peer.started + learnTime
-		extendsOrder := peer.program[pattern].inOrder && r.hasOrder()
-		if extendsOrder {
-			known = peer.begun // Its Start must wait until it is known.
-			if f.wasBound(u.topic, peer) {
-				known = peer.started
-			}
-		}
-		if !peer.has(pattern) || u.storedAt <= known || u.storedAt-memoryTime > peer.stopped || peer.stopped <= max(known, r.started) {
-			continue
-		}
-		renamed := slices.ContainsFunc(planPatterns(), func(other string) bool { return matches(other) && !peer.has(other) && !r.overlapsOrder(other) })
-		if extendsOrder && !renamed || slices.ContainsFunc(planPatterns(), matches) && !f.othersChange(u, pattern) {
-			return peer.storedName(pattern)
+// isOwed reports whether a handler must get a message. It must from its first Start on, whether or not it has an
+// instance. Only a handler of an order depends on its instances, so it counts from its last return.
+func (f *fleet) isOwed(u *update, pattern string) bool {
+	first := 0
+	for i, r := range f.replicas {
+		if !r.has(pattern) && f.wasInOrder(pattern) {
+			first = i + 1
 		}
 	}
-	return ""
+	hasStarted := func(r *replica) bool { return r.has(pattern) && r.started < u.sentAt }
+	return transport.Match(pattern, u.topic) && slices.ContainsFunc(f.replicas[first:], hasStarted)
 }
 
-// wasBound reports whether the queue has taken a topic before a replica started.
-func (f *fleet) wasBound(topic string, before *replica) bool {
-	return slices.ContainsFunc(f.replicas[:before.number], func(r *replica) bool {
-		return slices.ContainsFunc(planPatterns(), func(pattern string) bool { return r.has(pattern) && transport.Match(pattern, topic) })
-	})
+func (p *plan) wasInOrder(pattern string) bool {
+	return slices.ContainsFunc(p.rollouts, func(r rollout) bool { return r.program[pattern].inOrder })
+}
+
+func (p *plan) wasAbsent(pattern string) bool {
+	return slices.ContainsFunc(p.rollouts, func(r rollout) bool { return !r.program.has(pattern) })
+}
+
+// storedName returns the name under which a message had to be stored for a handler, or "" if that is not certain.
+func (f *fleet) storedName(u *update, pattern string) string {
+	if u.receiver.has(pattern) {
+		return u.receiver.storedName(pattern)
+	}
+	var names []string
+	for _, r := range f.replicas {
+		if r.has(pattern) {
+			names = append(names, r.storedName(pattern))
+		}
+	}
+	if names = slices.Compact(names); len(names) != 1 {
+		return ""
+	}
+	return names[0]
 }
 
 // since returns the replicas that can have influenced a message.
 func (f *fleet) since(u *update) []*replica {
 	return slices.DeleteFunc(slices.Clone(f.replicas), func(r *replica) bool { return r.stopped < u.storedAt-moveTime })
-}
-
-// othersChange reports whether another handler of a message's topic was added, removed or renamed around its arrival.
-func (f *fleet) othersChange(u *update, pattern string) bool {
-	return slices.ContainsFunc(f.since(u), func(r *replica) bool {
-		return r.begun <= u.storedAt && slices.ContainsFunc(planPatterns(), func(other string) bool {
-			return other != pattern && transport.Match(other, u.topic) && r.storedName(other) != u.receiver.storedName(other)
-		})
-	})
-}
-
-// replaced reports whether a release lacked a handler's subscription, and had a new one for the message's topic.
-// That is a rename, so the new one gets the message instead.
-func (f *fleet) replaced(u *update, pattern string) bool {
-	staysInOrder := f.keepsName(u, pattern, planOrder)
-	return slices.ContainsFunc(f.since(u), func(r *replica) bool {
-		return !r.has(pattern) && slices.ContainsFunc(planPatterns(), func(other string) bool {
-			return r.has(other) && !u.receiver.has(other) && transport.Match(other, u.topic) && (!staysInOrder || !r.overlapsOrder(other))
-		})
-	})
 }
 
 // keepsName reports whether a handler has had no other name since a message arrived.
@@ -146,7 +130,7 @@ func (f *fleet) checkOrder() {
 	for _, u := range f.updates {
 		for pattern, places := range u.effects {
 			name := f.storedName(u, pattern)
-			if name == "" || f.replaced(u, pattern) {
+			if name == "" || !f.isOwed(u, pattern) && f.wasAbsent(pattern) {
 				continue
 			}
 			e := placedEffect{update: u, pattern: pattern, name: name, place: places[0]}
@@ -166,26 +150,21 @@ type placedEffect struct {
 	place         int
 }
 
-// sharesOrderOption reports whether both messages were stored with the default order or both with Ordered,
-// and no instance that could handle them was Unordered.
-func (f *fleet) sharesOrderOption(first, second placedEffect) bool {
-	unordered := func(r *replica) bool { return r.program[second.pattern].unordered }
-	return f.storedOrdered(first) == f.storedOrdered(second) && !slices.ContainsFunc(f.since(first.update), unordered)
-}
-
-// storedOrdered reports whether the receiver of a message, or else a peer, had Ordered for the handler.
-func (f *fleet) storedOrdered(e placedEffect) bool {
-	if e.receiver.has(e.pattern) {
-		return e.receiver.program[e.pattern].ordered
+// keepsKeys reports whether the first of two messages was stored with a key, and no instance that could store or
+// handle the second was Unordered.
+func (f *fleet) keepsKeys(first, second placedEffect) bool {
+	replicas := f.since(first.update)
+	if !first.receiver.has(first.pattern) { // the definition may be that of an earlier release
+		replicas = f.replicas
 	}
-	return slices.ContainsFunc(f.since(e.update), func(r *replica) bool { return r.program[e.pattern].ordered })
+	return !slices.ContainsFunc(replicas, func(r *replica) bool { return r.program[second.pattern].unordered })
 }
 
 // mustPrecede reports whether the manual promises the order of two effects, whose messages came in that order.
 func (f *fleet) mustPrecede(first, second placedEffect) bool {
 	shared := second.name == planOrder
 	switch {
-	case first.key != second.key && (!shared || !f.sequential), !shared && !f.sharesOrderOption(first, second):
+	case first.key != second.key && (!shared || !f.sequential), !shared && !f.keepsKeys(first, second):
 		return false
 	case first.name == second.name:
 		return f.keepsName(first.update, first.pattern, first.name) && f.keepsName(second.update, second.pattern, second.name)

@@ -4,15 +4,19 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capshard"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -54,8 +58,9 @@ type replica struct {
 	service
 	program
 
-	number                  int
-	begun, started, stopped time.Duration
+	number           int
+	started, stopped time.Duration
+	killed           atomic.Bool
 }
 
 func (r *replica) healthy(ctx context.Context) bool {
@@ -67,11 +72,11 @@ func (r *replica) healthy(ctx context.Context) bool {
 
 // update is a message that the broker has taken.
 type update struct {
-	id, topic, key string
-	receiver       *replica // the first that has stored it
-	storedAt       time.Duration
-	effects        map[string][]int // by handler, their places among all effects
-	replacesIn     map[string]bool  // the handlers that have had LatestOnly when they handled it
+	id, topic, key   string
+	receiver         *replica // the first that has stored it
+	sentAt, storedAt time.Duration
+	effects          map[string][]int // by handler, their places among all effects
+	replacesIn       map[string]bool  // the handlers that have had LatestOnly when they handled it
 }
 
 // simulatePlan runs a plan in the caller's synctest bubble.
@@ -92,7 +97,7 @@ func simulatePlan(ctx context.Context, p *plan, r *report) {
 	f.checkNothingHasEnded()
 	f.awaitEffects(ctx)
 	for _, last := range f.current {
-		f.stop(ctx, last)
+		f.stop(ctx, last, rollout{})
 	}
 	f.checkEffects()
 	f.checkOrder()
@@ -104,9 +109,10 @@ func (f *fleet) publish(ctx context.Context) {
 		f.mu.Lock()
 		u := &update{
 			id: strconv.Itoa(len(f.updates)), topic: oneOf(d, "product.created", "product.changed", "product.deleted", "stock.low"),
-			key: oneOf(d, "a", "b"), effects: map[string][]int{}, replacesIn: map[string]bool{},
+			key: oneOf(d, "a", "b"), sentAt: f.now(), effects: map[string][]int{}, replacesIn: map[string]bool{},
 		}
-		if f.queue.Inject(&cap.Message{ID: u.id, Topic: u.topic, Body: []byte(u.id), Headers: map[string]string{transport.HeaderKey: u.key}}) > 0 {
+		headers := map[string]string{transport.HeaderKey: u.key, wire.HeaderPublisher: "shop"}
+		if f.queue.Inject(&cap.Message{ID: u.id, Topic: u.topic, Body: []byte(u.id), Headers: headers}) > 0 {
 			f.updates = append(f.updates, u)
 		}
 		f.mu.Unlock()
@@ -114,27 +120,44 @@ func (f *fleet) publish(ctx context.Context) {
 }
 
 func (f *fleet) deploy(ctx context.Context, r rollout) {
+	f.tryRename(ctx, r.renames)
 	for i, old := range f.current[:r.instances] {
 		if !r.surge {
-			f.stop(ctx, old)
+			f.stop(ctx, old, r)
 		}
 		f.current[i] = f.start(ctx, r.program)
 		time.Sleep(r.pace)
 		if r.surge {
-			f.stop(ctx, old)
+			f.stop(ctx, old, r)
 		}
 	}
 	f.setWorkers(ctx, r.workers)
 	time.Sleep(r.stay)
 }
 
-func (f *fleet) start(ctx context.Context, p program) *replica {
-	r := &replica{program: p, number: len(f.replicas), begun: f.now(), stopped: never}
+// tryRename verifies that a running handler cannot start under a new name. Within an order, its name is no identity.
+func (f *fleet) tryRename(ctx context.Context, pattern string) {
+	if f.current[0] == nil || !f.current[0].has(pattern) || f.wasInOrder(pattern) {
+		return
+	}
+	renamed := maps.Clone(f.current[0].program)
+	decl := renamed[pattern]
+	decl.name = "renamed"
+	renamed[pattern] = decl
+	r := f.newReplica(renamed)
+	if err := r.Start(ctx); err == nil || !strings.Contains(err.Error(), "subscribe.Name") {
+		f.violate(repeatedEffect, "a release that renames %s starts with %v", pattern, err)
+		f.expectNoError("stop", r.Stop(ctx))
+	}
+}
+
+func (f *fleet) newReplica(p program) *replica {
+	r := &replica{program: p, number: len(f.replicas), stopped: never}
 	opts := f.options(r)
 	var err error
 	if f.sharded {
 		shards := map[string]storage.Storage{"only": opts.Storage}
-		opts.Storage = f.home
+		opts.Storage = faultstore.Wrap(f.home, faultstore.Hooks{Before: r.failIfKilled})
 		r.service, err = capshard.New(capshard.Config{
 			Options: opts, Shards: shards, ShardOf: func(context.Context, *cap.Message) (string, error) { return "only", nil },
 		})
@@ -144,6 +167,18 @@ func (f *fleet) start(ctx context.Context, p program) *replica {
 	if err != nil {
 		panic(err)
 	}
+	return r
+}
+
+func (r *replica) failIfKilled(context.Context, faultstore.Call) error {
+	if r.killed.Load() {
+		return errKilled
+	}
+	return nil
+}
+
+func (f *fleet) start(ctx context.Context, p program) *replica {
+	r := f.newReplica(p)
 	f.expectNoError("start", r.Start(ctx))
 	f.tracef("replica %d has started with %v", r.number, p)
 	f.mu.Lock()
@@ -153,11 +188,19 @@ func (f *fleet) start(ctx context.Context, p program) *replica {
 	return r
 }
 
-func (f *fleet) stop(ctx context.Context, r *replica) {
+func (f *fleet) stop(ctx context.Context, r *replica, by rollout) {
 	if r == nil {
 		return
 	}
-	f.expectNoError("stop", r.Stop(ctx))
+	if by.kills {
+		r.killed.Store(true)
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = r.Stop(ctx) // it cannot reach its database
+	} else {
+		f.expectNoError("stop", r.Stop(ctx))
+	}
+	f.tracef("replica %d has ended", r.number)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r.stopped = f.now()
@@ -170,7 +213,7 @@ func (f *fleet) options(r *replica) cap.Options {
 		return fresh, err
 	}
 	opts := cap.Options{
-		Storage: faultstore.Wrap(f.store, faultstore.Hooks{Accept: accept}), Transport: f.queue, Registry: &subscribe.Registry{},
+		Storage: faultstore.Wrap(f.store, faultstore.Hooks{Before: r.failIfKilled, Accept: accept}), Transport: f.queue, Registry: &subscribe.Registry{},
 		Logger:           slog.New(slog.NewTextHandler(timelineWriter{f.report}, nil)).With(slog.Int("replica", r.number)),
 		DefaultGroupName: defaultGroup, Concurrency: f.workers, FailedRetryCount: 1000, FailedRetryInterval: 15 * time.Second,
 		UnhandledAfter: planUnhandledAfter, StallTimeout: planStallTimeout,
@@ -187,6 +230,11 @@ func (f *fleet) subscription(r *replica, pattern string) subscribe.Subscription 
 	if decl.name != "" {
 		opts = append(opts, subscribe.Name(decl.name))
 	}
+	for i, other := range planPatterns() {
+		if other != pattern {
+			opts = append(opts, subscribe.Unrelated(other), subscribe.Unrelated(fmt.Sprint("name-", i)))
+		}
+	}
 	switch {
 	case decl.inOrder && f.sequential:
 		opts = append(opts, subscribe.Sequential(planOrder))
@@ -200,20 +248,33 @@ func (f *fleet) subscription(r *replica, pattern string) subscribe.Subscription 
 	if decl.latestOnly {
 		opts = append(opts, subscribe.LatestOnly())
 	}
-	return subscribe.To(pattern, func(_ context.Context, number int) error {
+	return subscribe.To(pattern, func(ctx context.Context, number int) error {
 		if decl.faulty {
 			return errors.New("the release has a bug")
 		}
-		f.tracef("replica %d handles message %d for %s", r.number, number, pattern)
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.effects++
-		f.lastEffect = f.now()
-		u := f.updates[number]
-		u.effects[pattern] = append(u.effects[pattern], f.effects)
-		u.replacesIn[pattern] = decl.latestOnly
+		tx, err := storage.TxFromContext(ctx)
+		if err != nil {
+			return err
+		}
+		notifier, _ := storage.As[storage.EndNotifier](tx)
+		notifier.OnEnd(func(committed bool) {
+			if committed {
+				f.recordEffect(r, pattern, number)
+			}
+		})
 		return nil
 	}, opts...)
+}
+
+func (f *fleet) recordEffect(r *replica, pattern string, number int) {
+	f.tracef("replica %d handles message %d for %s", r.number, number, pattern)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.effects++
+	f.lastEffect = f.now()
+	u := f.updates[number]
+	u.effects[pattern] = append(u.effects[pattern], f.effects)
+	u.replacesIn[pattern] = r.program[pattern].latestOnly
 }
 
 func (f *fleet) recordStored(r *replica, recs []*storage.Record) {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/capbus/gocap/transport"
 )
 
 const (
@@ -23,7 +21,7 @@ func disjointPatterns() []string {
 	return []string{anchorPattern, "product.changed", "product.deleted", "stock.*"}
 }
 
-// planPatterns identify the handlers, whatever their names.
+// planPatterns identify the handlers.
 func planPatterns() []string { return append(disjointPatterns(), "product.*", "#") }
 
 // declaration is how a program subscribes a handler.
@@ -53,12 +51,6 @@ func (p program) storedName(pattern string) string {
 }
 
 func (p program) has(pattern string) bool { return p.storedName(pattern) != "" }
-
-func (p program) hasOrder() bool { return p.overlapsOrder("#") }
-
-func (p program) overlapsOrder(pattern string) bool {
-	return slices.ContainsFunc(disjointPatterns(), func(member string) bool { return p[member].inOrder && transport.Match(pattern, member) })
-}
 
 func (p program) String() string {
 	var parts []string
@@ -90,6 +82,8 @@ type rollout struct {
 	program   program
 	instances int
 	surge     bool           // an instance starts before its predecessor stops
+	kills     bool           // the predecessors crash
+	renames   string         // the pattern of a handler to which a release before this one tries to give a new name
 	pace      time.Duration  // between starts and stops
 	stay      time.Duration  // until the next rollout
 	workers   map[string]int // that the operator sets after it, by subscription
@@ -107,7 +101,8 @@ func (p *plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "  sequential: %t, sharded: %t, workers: %d\n", p.sequential, p.sharded, p.workers)
 	for _, r := range p.rollouts {
-		fmt.Fprintf(&b, "  on %d (surge: %t, pace %v, for %v, workers %v): %v\n", r.instances, r.surge, r.pace, r.stay, r.workers, r.program)
+		fmt.Fprintf(&b, "  on %d (surge: %t, kills: %t, renames %q, pace %v, for %v, workers %v): %v\n",
+			r.instances, r.surge, r.kills, r.renames, r.pace, r.stay, r.workers, r.program)
 	}
 	return b.String()
 }
@@ -118,20 +113,24 @@ func drawPlan(seed uint64) *plan {
 	p.sequential = !p.sharded && d.percent(50)
 	deploy := func(next program, instances int) {
 		stay := d.upTo(oneOf(d, 10*time.Second, 40*time.Second, 150*time.Second))
-		p.rollouts = append(p.rollouts, rollout{program: next, instances: instances, surge: d.percent(50), pace: d.upTo(8 * time.Second), stay: stay})
+		r := rollout{program: next, instances: instances, surge: d.percent(50), kills: d.percent(30), pace: d.upTo(8 * time.Second), stay: stay}
+		if d.percent(30) {
+			r.renames = oneOf(d, planPatterns()...)
+		}
+		p.rollouts = append(p.rollouts, r)
 	}
 	current := program{}
 	latest := program{} // also has the handlers that are absent
-	for _, pattern := range planPatterns() {
+	for i, pattern := range planPatterns() {
 		joins := slices.Contains(disjointPatterns(), pattern) && d.percent(70)
-		latest[pattern] = declaration{ordered: pattern == anchorPattern || d.percent(60), inOrder: joins}
+		latest[pattern] = declaration{ordered: pattern == anchorPattern || d.percent(60), inOrder: joins, name: oneOf(d, "", fmt.Sprint("name-", i))}
 		if pattern == anchorPattern || d.percent(55) {
 			current[pattern] = latest[pattern]
 		}
 	}
 	deploy(current.withFaults(d), planInstances)
-	for n := range d.between(1, 2) {
-		next := current.changed(d, latest, n)
+	for range d.between(1, 2) {
+		next := current.changed(d, latest)
 		maps.Copy(latest, next)
 		if d.percent(50) {
 			deploy(next.withFaults(d), d.between(1, planInstances))
@@ -143,10 +142,10 @@ func drawPlan(seed uint64) *plan {
 		current = next
 		deploy(current.withFaults(d), planInstances)
 	}
-	if d.percent(80) { // Otherwise, a removed handler may block its order until UnhandledAfter.
+	if d.percent(80) { // The absent handlers return, and get what has waited for them.
 		current = maps.Clone(current)
 		for pattern, decl := range latest {
-			if decl.inOrder && !current.has(pattern) {
+			if !current.has(pattern) {
 				current[pattern] = decl
 			}
 		}
@@ -178,7 +177,7 @@ func (p *plan) drawOrderChanges(d dice) {
 }
 
 // changed makes one change to each of up to three handlers. An added one is declared as in latest.
-func (p program) changed(d dice, latest program, number int) program {
+func (p program) changed(d dice, latest program) program {
 	next := maps.Clone(p)
 	patterns := planPatterns()
 	for _, i := range d.Perm(len(patterns))[:d.between(1, 3)] {
@@ -192,8 +191,8 @@ func (p program) changed(d dice, latest program, number int) program {
 			continue
 		case slices.Contains(disjointPatterns(), pattern) && d.percent(70):
 			decl.inOrder = !decl.inOrder
-		default:
-			decl.name = fmt.Sprintf("name-%d-%d", i, number)
+		case pattern != anchorPattern:
+			decl.ordered = !decl.ordered
 		}
 		next[pattern] = decl
 	}

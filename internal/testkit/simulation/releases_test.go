@@ -2,11 +2,14 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 )
 
 // auditPattern is the topic and the name of the audit subscription.
@@ -70,14 +73,31 @@ func (sc *scenario) drawChange(d dice) {
 	}
 	sc.audited, sc.changes = s, true
 	text := fmt.Sprintf("audit group %s, and change a subscription to %s: %s", s.group, s.topic, change)
-	sc.events = append(sc.events, event{d.upTo(oneOf(d, sc.bursts...).at), text, func(_ context.Context, w *world) {
+	sc.events = append(sc.events, event{d.upTo(oneOf(d, sc.bursts...).at), text, func(ctx context.Context, w *world) {
 		w.deploy(release{change: change}, downtime)
-		w.locked(func() { w.changedAt = w.now() })
+		if change == removed {
+			w.removeSubscription(ctx, operator.SubscriptionID{Group: s.group, Subscriber: changingName})
+		}
 	}})
 }
 
-// changingSubscription verifies that its handler gets only its own topic. Messages that the old
-// release may have received itself stay with the name.
+// removeSubscription waits until the reports of killed instances have expired. It gives up if a rollback has
+// brought the subscription back.
+func (w *world) removeSubscription(ctx context.Context, id operator.SubscriptionID) {
+	for range 20 {
+		_, err := w.operator.RemoveSubscription(ctx, id, operator.RemoveOptions{})
+		if errors.Is(err, operator.ErrNoSuchSubscription) { // no instance of the old release has started
+			return
+		}
+		if !errors.Is(err, operator.ErrSubscriptionRuns) {
+			w.expectNoError("remove a subscription", err)
+			return
+		}
+		time.Sleep(5 * time.Second)
+	}
+}
+
+// changingSubscription verifies that its handler gets only its own topic.
 func (p *process) changingSubscription(change subscriptionChange) subscribe.Subscription {
 	topic, opts := p.audited.topic, []subscribe.Option{subscribe.Group(p.audited.group), subscribe.Name(changingName), ownWorkers()}
 	if change == newTopic {
@@ -88,9 +108,8 @@ func (p *process) changingSubscription(change subscriptionChange) subscribe.Subs
 	}
 	return subscribe.To(topic, func(_ context.Context, got *cap.Message) error {
 		p.locked(func() {
-			m := p.byID[got.ID]
-			if got.Topic != topic && m != nil && p.changedAt > 0 && p.publications[m.number].due > p.changedAt {
-				p.violate(wrongTopic, "the handler of %s gets message %v of %s at %v", topic, m, got.Topic, p.now())
+			if !transport.Match(topic, got.Topic) {
+				p.violate(wrongTopic, "the handler of %s gets message %s of %s at %v", topic, got.ID, got.Topic, p.now())
 			}
 		})
 		return nil

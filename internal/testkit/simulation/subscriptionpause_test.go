@@ -27,7 +27,7 @@ func (sc *scenario) drawSubscriptionPause(d dice) {
 func (w *world) pauseSubscription(ctx context.Context, s *subscription, length time.Duration) {
 	id := operator.SubscriptionID{Group: s.group, Subscriber: s.name}
 	_, err := w.operator.PauseSubscription(ctx, id, operator.PauseOptions{})
-	isDown := errors.Is(err, operator.ErrUnknownSubscription) || errors.Is(err, operator.ErrOlderInstance) // An instance may have failed to report.
+	isDown := errors.Is(err, operator.ErrUnknownSubscription) // An instance may have failed to report.
 	if isDown || (s.brokerRetry || s.kind == sagaCoordinator) && errors.Is(err, operator.ErrNotPausable) {
 		return
 	}

@@ -35,7 +35,6 @@ type world struct {
 	lockHolders    int             // the running calls of counterSubscription
 	afterKeyOutage string          // what the handler of outageTopic has got
 	announced      []time.Duration // when the broadcasts were published
-	changedAt      time.Duration   // when the rollout of drawChange ended; 0 before that
 }
 
 // simulate runs a scenario in the caller's synctest bubble.
@@ -50,9 +49,6 @@ func simulate(ctx context.Context, sc *scenario, r *report) {
 		w.expectNoError("create the operator", err)
 		return
 	}
-	// Instances that start together on an empty database elect the one that stores this id, which can outlast startTime.
-	err = w.store.PutEntry(ctx, storage.Entry{Kind: "publisher", Name: "SIMULATEDOUTBOX2", Value: []byte("{}")}, 0)
-	w.expectNoError("store the id of the outbox", err)
 	for i := range sc.instances {
 		w.running.Go(func() { w.supervise(ctx, i) })
 	}

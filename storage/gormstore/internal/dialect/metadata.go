@@ -22,6 +22,16 @@ func (m MetadataSQL) Put(e storage.Entry, ttl time.Duration) Query {
 	return m.Query(`INSERT INTO ` + m.MetadataTable() + ` (kind, name, content, expires_at) VALUES (` + values + `, ` + expiry(m.Builder, ttl) + `)` + m.MetadataUpsert())
 }
 
+// Swap replaces the value of an entry if that is old. Without old, it inserts the entry unless that exists.
+func (m MetadataSQL) Swap(e storage.Entry, old []byte) Query {
+	if len(old) == 0 {
+		values := m.bytes(e.Kind) + `, ` + m.bytes(e.Name) + `, ` + m.Add(e.Value, "bytea")
+		return m.Query(m.InsertIfAbsent(`INTO ` + m.MetadataTable() + ` (kind, name, content) VALUES (` + values + `)`))
+	}
+	return m.Query(`UPDATE ` + m.MetadataTable() + ` SET content = ` + m.Add(e.Value, "bytea") +
+		` WHERE kind = ` + m.bytes(e.Kind) + ` AND name = ` + m.bytes(e.Name) + ` AND content = ` + m.Add(old, "bytea"))
+}
+
 // Delete deletes an entry.
 func (m MetadataSQL) Delete(kind, name string) Query {
 	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE kind = ` + m.bytes(kind) + ` AND name = ` + m.bytes(name))

@@ -18,6 +18,8 @@ type Builder interface {
 	// INSERT into it replace an existing entry.
 	MetadataTable() string
 	MetadataUpsert() string
+	// InsertIfAbsent returns an INSERT that skips a row whose key exists. into is its text from INTO on.
+	InsertIfAbsent(into string) string
 	// Now is the moment at which the statement began.
 	Now() string
 	// Timestamp converts Unix microseconds, and Micros is its inverse. Until gives the

@@ -217,6 +217,9 @@ func (w *builder) ErrorContains(part string) string {
 
 func (w *builder) MetadataTable() string { return w.d.Tables().Metadata }
 
+// InsertIfAbsent does not use ON DUPLICATE KEY, which counts a skipped row as affected with clientFoundRows.
+func (w *builder) InsertIfAbsent(into string) string { return "INSERT IGNORE " + into }
+
 func (w *builder) MetadataUpsert() string {
 	return " ON DUPLICATE KEY UPDATE content = VALUES(content), expires_at = VALUES(expires_at)"
 }

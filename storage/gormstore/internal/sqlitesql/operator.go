@@ -136,3 +136,7 @@ func (w *builder) ErrorContains(part string) string {
 func (w *builder) MetadataTable() string { return w.d.Expand(`"{prefix}bus_metadata"`) }
 
 func (w *builder) MetadataUpsert() string { return dialect.MetadataUpsert }
+
+func (w *builder) InsertIfAbsent(into string) string {
+	return `INSERT ` + into + ` ON CONFLICT DO NOTHING`
+}

@@ -1,0 +1,100 @@
+package groupdef
+
+import (
+	"slices"
+	"time"
+)
+
+// Add gives the group a subscription, or adds those of its topics that the group's subscription of that name lacks.
+func (g *Group) Add(declared Subscription) {
+	s := g.Subscription(declared.Name)
+	if s == nil {
+		declared.Handlers = slices.Clone(declared.Handlers)
+		declared.MixedKeys = declared.MixedKeys || g.Knows(declared.Name) // rows from before its removal may be left
+		g.Subscriptions = append(g.Subscriptions, declared)
+		g.Revision++
+		return
+	}
+	for _, h := range declared.Handlers {
+		if s.indexOfTopic(h.Topic) < 0 {
+			s.Handlers = append(s.Handlers, h)
+			s.MixedKeys = s.MixedKeys || s.Order == ByPublisher // the scope of a pattern's keys can include the topic
+			g.Revision++
+		}
+	}
+	if s.Order != declared.Order && !s.MixedKeys {
+		s.MixedKeys = true
+		g.Revision++
+	}
+}
+
+// Adopt is Add, after which the subscription also has the declared settings and names of handlers.
+func (g *Group) Adopt(declared Subscription) {
+	g.Add(declared)
+	s := g.Subscription(declared.Name)
+	if s.Order != declared.Order || s.BrokerRetry != declared.BrokerRetry {
+		g.Revision++
+	}
+	s.Order = declared.Order
+	s.BrokerRetry = declared.BrokerRetry
+	s.Relays = declared.Relays
+	s.Service = declared.Service
+	s.Unrelated = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Unrelated, declared.Unrelated))))
+	for _, h := range declared.Handlers {
+		if stored := &s.Handlers[s.indexOfTopic(h.Topic)]; *stored != h {
+			g.remember(s.Name, *stored)
+			*stored = h
+		}
+	}
+	g.Unneeded = slices.DeleteFunc(g.Unneeded, func(topic string) bool { return s.indexOfTopic(topic) >= 0 })
+}
+
+// Narrow takes away the topics that no running instance has. running has the group's subscriptions in all of them.
+// A subscription without an instance keeps its topics, except for handlers that now run in another subscription.
+// Those go at once, and any other topic only if isGone agrees.
+func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Handler) bool) {
+	for i := range g.Subscriptions {
+		s := &g.Subscriptions[i]
+		variants := slices.DeleteFunc(slices.Clone(running), func(r Subscription) bool { return r.Name != s.Name })
+		for _, h := range slices.Clone(s.Handlers) {
+			runs := slices.ContainsFunc(variants, func(r Subscription) bool { return r.indexOfTopic(h.Topic) >= 0 })
+			hasMoved := slices.ContainsFunc(running, func(r Subscription) bool { return r.Name != s.Name && r.hasHandler(h.Name) })
+			followsInstances := len(variants) > 0 || s.Relays
+			if !runs && (hasMoved || followsInstances && isGone(s, h)) {
+				s.Handlers = slices.DeleteFunc(s.Handlers, func(other Handler) bool { return other == h })
+				g.remember(s.Name, h)
+			}
+		}
+		hasOrder := func(r Subscription) bool { return r.Order == s.Order && r.BrokerRetry == s.BrokerRetry }
+		if len(variants) > 0 && !slices.ContainsFunc(variants, hasOrder) {
+			s.Order = variants[0].Order
+			s.BrokerRetry = variants[0].BrokerRetry
+			s.MixedKeys = true
+			g.Revision++
+		}
+	}
+	g.Subscriptions = slices.DeleteFunc(g.Subscriptions, func(s Subscription) bool { return len(s.Handlers) == 0 })
+}
+
+// Remove takes away a subscription, and adds to Unneeded the topics that it has had and no other one has.
+func (g *Group) Remove(name string) {
+	s := g.Subscription(name)
+	if s == nil {
+		return
+	}
+	for _, h := range s.Handlers {
+		g.remember(name, h)
+	}
+	g.Subscriptions = slices.DeleteFunc(g.Subscriptions, func(s Subscription) bool { return s.Name == name })
+	for _, f := range g.Former {
+		if f.Subscriber == name && !g.HasTopic(f.Topic) && !slices.Contains(g.Unneeded, f.Topic) {
+			g.Unneeded = append(g.Unneeded, f.Topic)
+		}
+	}
+}
+
+// remember records that a handler leaves a subscription now.
+func (g *Group) remember(subscriber string, h Handler) {
+	g.Former = slices.DeleteFunc(g.Former, func(f Former) bool { return f.Subscriber == subscriber && f.Handler == h })
+	g.Former = append(g.Former, Former{Handler: h, Subscriber: subscriber, Until: time.Now().UTC()})
+}

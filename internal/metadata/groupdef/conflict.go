@@ -1,0 +1,102 @@
+package groupdef
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/internal/message/pattern"
+)
+
+// Program is the subscriptions of one instance, by group.
+type Program map[string][]Subscription
+
+// Subscription returns one of the program's subscriptions, or nil.
+func (p Program) Subscription(group, name string) *Subscription {
+	return (&Group{Subscriptions: p[group]}).Subscription(name)
+}
+
+// CheckNames refuses a program that seems to have renamed a subscription of the group. It does if it lacks a
+// stored one, and brings a new one for its topics. Both would get every message.
+func (g *Group) CheckNames(p Program) error {
+	own := &Group{Subscriptions: p[g.Name]}
+	for _, s := range own.Subscriptions {
+		for _, stored := range g.Subscriptions {
+			hasNoRowsOfItsOwn := s.Relays || s.BrokerRetry || stored.Relays || stored.BrokerRetry
+			if hasNoRowsOfItsOwn || stored.Name == s.Name {
+				continue
+			}
+			if err := g.checkPair(own, s, stored); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (g *Group) checkPair(own *Group, s, stored Subscription) error {
+	for _, h := range s.Handlers {
+		for _, old := range stored.Handlers {
+			if !pattern.Overlap(h.Topic, old.Topic) || own.Subscription(stored.Name).Overlaps(old.Topic) {
+				continue
+			}
+			renamesOrder := h.Name == old.Name && s.SharesOrder() && stored.SharesOrder() && !g.Knows(s.Name) && own.Subscription(stored.Name) == nil
+			renamesHandler := g.isNew(s, h) && !own.Knows(old.Name)
+			unrelated := names(s.Unrelated, stored.Name, old.Name) || names(stored.Unrelated, s.Name, h.Name)
+			switch {
+			case unrelated:
+			case renamesOrder:
+				return fmt.Errorf("the order %s of group %s is new, and this program lacks the order %s, which has the same handler %s; "+
+					"keep the old name in subscribe.OrderedWith or Sequential, or add subscribe.Unrelated(%q) if no key needs its order during the rollout",
+					s.Name, g.Name, stored.Name, h.Name, stored.Name)
+			case renamesHandler:
+				return fmt.Errorf("subscription %s of group %s is new, and this program lacks the subscription %s, which also takes its messages, "+
+					"so a renamed handler would get them twice; keep the old name with subscribe.Name(%q), or add subscribe.Unrelated(%q) if they are different handlers "+
+					"(docs/deploying.md#changing-subscriptions)",
+					h.Name, g.Name, old.Name, old.Name, old.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// isNew reports whether the group has never had a handler of a subscription.
+func (g *Group) isNew(s Subscription, h Handler) bool {
+	stored := g.Subscription(s.Name)
+	return !g.Knows(h.Name) && (stored == nil || stored.indexOfTopic(h.Topic) < 0)
+}
+
+func names(unrelated []string, subscription, handler string) bool {
+	return slices.Contains(unrelated, subscription) || slices.Contains(unrelated, handler)
+}
+
+// CheckMove refuses a program that seems to have moved a subscription from another group of its service to this one.
+// The inbox finds duplicates only within a group.
+func (g *Group) CheckMove(p Program, from *Group) error {
+	ownInFormer := &Group{Subscriptions: p[from.Name]}
+	for _, s := range p[g.Name] {
+		for _, stored := range from.Subscriptions {
+			sameService := s.Service != "" && s.Service == stored.Service
+			if !sameService || s.Relays || stored.Relays || AreUnrelated(g.Name, s, from.Name, stored) {
+				continue
+			}
+			for _, h := range s.Handlers {
+				sameName := s.Name == stored.Name && ownInFormer.Subscription(s.Name) == nil || stored.hasHandler(h.Name) && !ownInFormer.Knows(h.Name)
+				if sameName && g.isNew(s, h) && stored.Overlaps(h.Topic) {
+					return MoveError(s.Name, g.Name, from.Name)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// AreUnrelated reports whether one of two subscriptions in different groups names the other's group in subscribe.Unrelated.
+func AreUnrelated(group string, s Subscription, otherGroup string, other Subscription) bool {
+	return slices.Contains(s.Unrelated, otherGroup) || slices.Contains(other.Unrelated, group)
+}
+
+// MoveError describes a subscription that its service has had in another group.
+func MoveError(name, group, former string) error {
+	return fmt.Errorf("subscription %s is in group %s, but its service has had it in group %s, so messages would be handled twice or left behind; "+
+		"keep the group and use subscribe.OwnWorkers, or add subscribe.Unrelated(%q) if it is a different handler", name, group, former, former)
+}

@@ -1,0 +1,68 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+)
+
+// noteAbsent remembers the defined subscriptions that no instance has.
+func (r *Reporter) noteAbsent(groups groupdef.Groups, peers []operator.Instance) {
+	running := map[operator.SubscriptionID]bool{}
+	for _, in := range append(slices.Clip(peers), r.self) {
+		for _, s := range in.Subscriptions {
+			running[s.ID()] = true
+		}
+	}
+	var absent []operator.SubscriptionID
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		for _, s := range groups[name].Subscriptions {
+			if id := (operator.SubscriptionID{Group: name, Subscriber: s.Name}); !running[id] && !s.BrokerRetry {
+				absent = append(absent, id)
+			}
+		}
+	}
+	r.absent.Store(&absent)
+}
+
+// absentNotes describes the backlog of each subscription that has no instance. e may be nil.
+func (m *Monitor) absentNotes(ctx context.Context, e *Engines) (notes []string, _ error) {
+	if e == nil || e.reporter.absent.Load() == nil || len(*e.reporter.absent.Load()) == 0 {
+		return nil, nil
+	}
+	waiting, err := m.Options.Storage.WaitingBySubscription(ctx, m.Options.Version)
+	absent := slices.DeleteFunc(slices.Clone(*e.reporter.absent.Load()), func(id operator.SubscriptionID) bool {
+		return !slices.ContainsFunc(waiting, func(w storage.SubscriptionWaiting) bool { return w.Group == id.Group && w.Subscriber == id.Subscriber })
+	})
+	if err != nil || len(absent) == 0 {
+		return nil, err
+	}
+	counts, err := m.Options.Storage.CountBySubscription(ctx, storage.CountQuery{Box: storage.Inbox, Version: m.Options.Version, Most: countLimit, SkipSucceeded: true})
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range absent {
+		notes = append(notes, fmt.Sprintf("subscription %s of group %s has no instance, and %s of its messages wait for one; "+
+			"if it will not return, `gocap unsubscribe` or the dashboard removes it", id.Subscriber, id.Group, backlogIn(counts, id)))
+	}
+	return notes, nil
+}
+
+func backlogIn(counts storage.Counts, id operator.SubscriptionID) string {
+	rows := 0
+	for _, l := range counts.Lines {
+		if l.Group == id.Group && l.Subscriber == id.Subscriber && (l.State == storage.StateScheduled || l.State == storage.StateRetrying) {
+			rows += l.Rows
+		}
+	}
+	if slices.Contains(counts.Crowded, storage.SubscriptionName(id)) || slices.Contains(counts.Crowded, storage.SubscriptionName{}) {
+		return fmt.Sprintf("%d or more", rows)
+	}
+	return strconv.Itoa(rows)
+}

@@ -1,0 +1,103 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/transport"
+)
+
+// An operator who removes a subscription may have no connection to the broker, so a running instance removes the
+// bindings. It claims that in the definition, and a Start that needs one of the topics waits for it. A late
+// Unbind could otherwise remove the binding that this Start declares.
+
+var errUnbinding = errors.New("another instance is removing the binding of one of its topics")
+
+// checkUnbinding returns errUnbinding while a running instance may remove a binding that this one needs.
+func (r *Reporter) checkUnbinding(ctx context.Context, g *groupdef.Group) error {
+	isNeeded := func(topic string) bool {
+		return slices.ContainsFunc(r.program[g.Name], func(s groupdef.Subscription) bool { return slices.Contains(s.Topics(), topic) })
+	}
+	if g.Unbinder == "" || !slices.ContainsFunc(g.Unneeded, isNeeded) {
+		return nil
+	}
+	peers, err := r.readPeers(ctx)
+	if err == nil && hasInstance(peers, g.Unbinder) {
+		return errUnbinding
+	}
+	return err
+}
+
+func hasInstance(instances []operator.Instance, id string) bool {
+	return slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.ID == id })
+}
+
+// unbindUnneeded serves this instance's groups, and those that have no subscription left.
+func (r *Reporter) unbindUnneeded(ctx context.Context, groups groupdef.Groups, peers []operator.Instance) error {
+	for name, g := range groups {
+		concerned := r.self.Serves(name) || len(g.Subscriptions) == 0
+		if len(g.Unneeded) == 0 || !concerned || hasInstance(peers, g.Unbinder) {
+			continue
+		}
+		if err := r.unbind(ctx, name, g.Unbinder); err != nil {
+			return fmt.Errorf("remove bindings of group %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// unbind takes the claim from its former holder, who is this instance or no longer runs.
+func (r *Reporter) unbind(ctx context.Context, group, formerHolder string) error {
+	claimed, err := groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
+		if g.Unbinder == formerHolder {
+			g.Unbinder = r.self.ID
+			g.Unneeded = slices.DeleteFunc(g.Unneeded, g.HasTopic)
+		}
+		return nil
+	})
+	if err != nil || claimed.Unbinder != r.self.ID {
+		return err
+	}
+	outage := r.unbindInBroker(ctx, group, claimed.Unneeded)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
+	defer cancel()
+	_, err = groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
+		if g.Unbinder == r.self.ID {
+			g.Unbinder = ""
+		}
+		if outage == nil {
+			g.Unneeded = slices.DeleteFunc(g.Unneeded, func(topic string) bool { return slices.Contains(claimed.Unneeded, topic) })
+		}
+		return nil
+	})
+	return errors.Join(outage, err)
+}
+
+// unbindInBroker returns only an error after which another attempt can succeed. It logs any other.
+func (r *Reporter) unbindInBroker(ctx context.Context, group string, topics []string) error {
+	if len(topics) == 0 || r.e.Local != nil { // an in-process queue ends with its process
+		return nil
+	}
+	queue := consumer.QueueName(group, r.self.Version)
+	err := errors.ErrUnsupported
+	if unbinder, ok := transport.As[transport.Unbinder](r.monitor.Options.Transport); ok {
+		err = unbinder.Unbind(ctx, queue, topics...)
+	}
+	attrs := []slog.Attr{slog.String("queue", queue), slog.Any("topics", topics)}
+	switch {
+	case err == nil:
+		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "bindings of a removed subscription removed", attrs...)
+	case errors.Is(err, transport.ErrUnavailable) || ctx.Err() != nil:
+		return err
+	default:
+		r.log.Log.LogAttrs(ctx, slog.LevelWarn, "the bindings of a removed subscription remain; remove them in the broker, see docs/deploying.md#removing-a-subscription",
+			append(attrs, slog.Any("err", err))...)
+	}
+	return nil
+}
