@@ -72,7 +72,8 @@ func (r *Reporter) countMissed(g *groupdef.Group, running []groupdef.Subscriptio
 			runs := func(other groupdef.Subscription) bool {
 				return other.Name == s.Name && slices.Contains(other.Topics(), topic)
 			}
-			if key := (topicOf{operator.SubscriptionID{Group: g.Name, Subscriber: s.Name}, topic}); !slices.ContainsFunc(running, runs) {
+			key := topicOf{operator.SubscriptionID{Group: g.Name, Subscriber: s.Name}, topic}
+			if !slices.ContainsFunc(running, runs) {
 				missed[key] = r.reconciling.missed[key] + 1
 			}
 		}

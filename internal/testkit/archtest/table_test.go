@@ -93,7 +93,7 @@ func table() []row {
 		{pkg: "cap/internal/testrig", ours: []string{".", "cap", "operator", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
-		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/overdue", "internal/metadata/reservation", "internal/metadata/sagamarker", "internal/metadata/sagastore", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/groupdef", "internal/metadata/overdue", "internal/metadata/reservation", "internal/metadata/sagamarker", "internal/metadata/sagastore", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/*", ours: downFrom("message"), mods: []string{modText}},
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 
