@@ -27,8 +27,8 @@ type overviewPage struct {
 	Services []*serviceOverview
 	Running  runningList
 	Blocked  operator.BlockedKeys
-	Expired  int64   // in the last 24 hours
-	Charts   []chart // empty without a metadata table
+	Expired  int64 // in the last 24 hours
+	Charts   []chart
 }
 
 // summary describes one service, or several together.
