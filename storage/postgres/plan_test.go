@@ -250,8 +250,6 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 	rec := &recorder{}
 	s := onPool(t, conn.Config().ConnString(), unprepared(), rec.trace)
 	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
-		_, err := s.BlockedKeys(t.Context(), box, "", 10_000, 10)
-		must(t, err)
 		for _, version := range []string{"", "v1"} {
 			_, err := s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000})
 			must(t, err)
@@ -268,6 +266,23 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 	_, err = conn.Exec(t.Context(), `ANALYZE`)
 	must(t, err)
 	checkPlans(t, conn, list, "analyzed")
+}
+
+// The statement sorts, but only what it has read from the index of keys up to its limit.
+func TestBlockedKeysAreReadFromTheirIndex(t *testing.T) {
+	t.Parallel()
+	_, conn, _ := grown(t)
+	rec := &recorder{}
+	s := onPool(t, conn.Config().ConnString(), unprepared(), rec.trace)
+	limited := regexp.MustCompile(`Result .*\n +->  Index Scan using cap_\w+_key `) // below the limit and its InitPlan
+	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
+		_, err := s.BlockedKeys(t.Context(), box, "", storage.MaxCount, 10)
+		must(t, err)
+		list := rec.taken()
+		if plan := planOf(t, conn, list[len(list)-1]); scans.MatchString(plan) || !limited.MatchString(plan) {
+			t.Errorf("plan for %s:\n%s", box, plan)
+		}
+	}
 }
 
 func TestMessageIsFoundAmongManyTopics(t *testing.T) {
