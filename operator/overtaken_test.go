@@ -112,6 +112,11 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 		"a later one runs despite a pause": {only: operator.Received, overtaken: true, then: paused(operator.Instance{
 			Paused: []string{"shop"}, Running: []operator.Running{{Group: "shop", Subscriber: "prices"}},
 		})},
+		"a later one is paused, but an instance has no report": {only: operator.Received, overtaken: true, then: func(h *history) {
+			paused(operator.Instance{Paused: []string{"shop"}})(h)
+			_, err := h.store.Join(h.Context(), storage.Instance{Box: h.box, Version: "v1", Lease: time.Hour})
+			must(h.T, err)
+		}},
 		"a later one is paused only by its program": {only: operator.Received, overtaken: true, then: func(h *history) {
 			h.add("k", due)
 			h.report(operator.Instance{Paused: []string{"shop"}, Subscriptions: prices, ReportedAt: time.Now()})

@@ -11,7 +11,7 @@ import (
 type standstill struct {
 	box       Box
 	noLease   bool
-	instances []Instance
+	instances []Instance // nil unless each lease has a report
 	// pauses has the stored pauses; that of a group has no Subscriber. One of Bus.Pause does not count, because it
 	// may have ended since the instance's report.
 	pauses map[SubscriptionID]Pause
@@ -23,9 +23,11 @@ func (o *Operator) standstill(ctx context.Context, box Box) (standstill, error) 
 	if err != nil || s.noLease || box == Published {
 		return s, err
 	}
-	if s.instances, err = o.Instances(ctx); err != nil {
+	instances, err := o.Instances(ctx)
+	if err != nil || !reportAll(instances, leases) {
 		return s, err
 	}
+	s.instances = instances
 	groups, err := o.Pauses(ctx)
 	if err != nil {
 		return s, err
@@ -40,14 +42,29 @@ func (o *Operator) standstill(ctx context.Context, box Box) (standstill, error) 
 	return s, err
 }
 
+func reportAll(instances []Instance, leases []storage.Instance) bool {
+	reports := map[string]int{}
+	for _, in := range WithoutSilent(instances) {
+		for _, version := range append([]string{in.Version}, in.AlsoVersions...) {
+			reports[version]++
+		}
+	}
+	for _, lease := range leases {
+		reports[lease.Version]--
+		if reports[lease.Version] < 0 {
+			return false
+		}
+	}
+	return true
+}
+
 func (s standstill) covers(row *storage.Row) bool {
 	if s.noLease || s.box == Published {
 		return s.noLease
 	}
 	id := SubscriptionID{Group: row.Group, Subscriber: row.Subscriber}
 	return len(s.instances) > 0 && !slices.ContainsFunc(s.instances, func(in Instance) bool {
-		mayHaveIt := in.Has(id) || in.ReportedAt.IsZero()
-		return mayHaveIt && !s.hasStopped(in, id)
+		return in.Has(id) && !s.hasStopped(in, id)
 	})
 }
 
