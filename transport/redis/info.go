@@ -17,12 +17,14 @@ func parseInfo(text string) serverInfo {
 	return info
 }
 
-// onlineReplicas counts the replicas that have acknowledged a write. That leaves out those that are still
+// onlineReplicas counts the replicas that acknowledge writes. That leaves out those that are still
 // copying the data, and clients that only listen, such as redis-cli --replica.
 func (i serverInfo) onlineReplicas() (n int) {
 	for name, value := range i {
 		fields := strings.Split(value, ",")
-		if strings.HasPrefix(name, "slave") && slices.Contains(fields, "state=online") && !slices.Contains(fields, "offset=0") {
+		// A replica also has offset 0 until it has seen a write, but it announces its port.
+		listens := slices.Contains(fields, "port=0") && slices.Contains(fields, "offset=0")
+		if strings.HasPrefix(name, "slave") && slices.Contains(fields, "state=online") && !listens {
 			n++
 		}
 	}
