@@ -211,7 +211,7 @@ func TestRedisClusterWithCAP(t *testing.T) {
 	ctx, nodes := t.Context(), shardedRedisCluster(t, 2, 2)
 	for _, node := range nodes {
 		testwait.Eventually(t, "both nodes have slots", func() bool { return strings.Contains(node.client.ClusterInfo(ctx).Val(), "cluster_size:2") })
-		harness.Must(t, node.client.ACLSetUser(ctx, "app", strings.Fields("on >p "+redisConsumerACL+redisOrderedACL+" +xadd +info +scan +cluster|slots +command")...).Err())
+		harness.Must(t, node.client.ACLSetUser(ctx, "app", strings.Fields("on >p "+redisConsumerACL+redisOrderedACL+" +xadd +info +config|get +scan +cluster|slots +command")...).Err())
 	}
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{nodes[0].Addr}})
 	t.Cleanup(func() { _ = client.Close() })

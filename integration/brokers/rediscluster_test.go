@@ -105,7 +105,7 @@ func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
 func TestRedisPublisherWithLeastPrivilegesFollowsMigration(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +info +eval +cluster|shards +cluster|slots +asking"
+	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +info +config|get +eval +cluster|shards +cluster|slots +asking"
 	nodes := redisCluster(t, 2)
 	for _, node := range nodes {
 		harness.Must(t, node.client.ACLSetUser(t.Context(), "app", strings.Fields("on >"+secret+" "+rules)...).Err())

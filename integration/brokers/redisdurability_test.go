@@ -116,6 +116,20 @@ func TestRedisWaitsForNoListenerThatNeverAcknowledges(t *testing.T) {
 	harness.Must(t, redisSend(t, closing(t, redis.New(redis.Config{URL: url})), "at the first attempt"))
 }
 
+// Until the primary's next write, a new replica has the offset of a listener.
+func TestRedisWaitsForAReplicaThatHasSeenNoWrite(t *testing.T) {
+	t.Parallel()
+	addr := runRedis(t, "port", "repl-diskless-sync-delay 0\nrepl-ping-replica-period 3600\nrepl-timeout 7200")
+	link := testenv.NewHole(t, addr)
+	runRedis(t, "port", "replicaof "+strings.Replace(link.Addr, ":", " ", 1))
+	client := redisClient(t, "redis://"+addr)
+	testwait.Eventually(t, "the replica is online", func() bool {
+		return strings.Contains(client.InfoMap(t.Context()).Item("Replication", "slave0"), "state=online,offset=0,")
+	})
+	link.Swallow()
+	wantRefusal(t, redisAs(t, addr, redisPublisherACL, redis.Config{}), "WAIT")
+}
+
 func TestRedisKillLosesNothing(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -310,6 +324,30 @@ func TestRedisSenderNeedsInfo(t *testing.T) {
 	want := harness.PublishRange(t, publisher, "order.placed", 0, 1)
 	seen.WaitFor(t, want)
 	seen.Exactly(t, want)
+}
+
+// INFO does not show appendfsync, so the narrowest user would otherwise have the weakest check.
+func TestRedisSenderNeedsConfigGet(t *testing.T) {
+	t.Parallel()
+	const blind = redisPublisherACL + " -config|get"
+	addr := runRedis(t, "port", "appendfsync everysec")
+	wantRefusal(t, redisAs(t, addr, redisPublisherACL, redis.Config{}), "appendfsync everysec")
+	wantRefusal(t, redisAs(t, addr, blind, redis.Config{}), "grant +config|get")
+	wantRefusal(t, redisAs(t, addr, blind+" +wait", redis.Config{Replicas: 1}), "grant +config|get")
+	wantRefusal(t, redisAs(t, addr, "~* +@all -@dangerous", redis.Config{}), "+config|get")
+
+	_, seen := listen(t, closing(t, redisAs(t, addr, redisConsumerACL+" +info", redis.Config{})), "order.placed")
+	hasty := harness.Start(t, newBus(t, closing(t, redisAs(t, addr, blind, redis.Config{AllowLoss: true}))))
+	want := harness.PublishRange(t, hasty, "order.placed", 0, 1)
+	harness.Must(t, redisClient(t, "redis://"+addr).ConfigSet(t.Context(), "appendfsync", "always").Err())
+	publisher := harness.Start(t, newBus(t, closing(t, redisAs(t, addr, redisPublisherACL, redis.Config{}))))
+	want = append(want, harness.PublishRange(t, publisher, "order.placed", 1, 2)...)
+	seen.WaitFor(t, want)
+	seen.Exactly(t, want)
+
+	// A server without the command is a hosted one, whatever the user may run.
+	hosted := runRedis(t, "port", "user narrow on >"+secret+" ~order.* ~gocap:topics +xadd +sadd +info"+hiddenConfig)
+	harness.Must(t, closing(t, redis.New(redis.Config{URL: "redis://narrow:" + secret + "@" + hosted})).Verify(t.Context()))
 }
 
 // Hosted servers have no append-only file, and no replica for a while after a failover.

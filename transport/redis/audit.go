@@ -3,6 +3,7 @@ package redis
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -51,6 +52,9 @@ func (t *Transport) unsafeSettings(ctx context.Context) (risks []string, _ error
 		return risks, err
 	}
 	shown, err := readSettings(ctx, node, info)
+	if errors.Is(err, errNoConfig) {
+		err = nil
+	}
 	for _, r := range shown.unmet() {
 		risks = append(risks, fmt.Sprintf("Redis can lose confirmed messages with %s %s; set it to %s", r.name, shown[r.name], r.safe[0]))
 	}

@@ -12,7 +12,7 @@ import (
 
 const (
 	acceptLoss = "or set Config.AllowLoss if messages may be lost"
-	needsInfo  = "without INFO, a sender sees neither the replicas nor the settings that lose messages; grant +info and +wait, " + acceptLoss
+	needsInfo  = "without INFO, a sender sees neither the replicas nor the settings that lose messages; grant +info, +config|get and +wait, " + acceptLoss
 
 	appendOnly     = "appendonly"
 	appendFsync    = "appendfsync"
@@ -25,6 +25,8 @@ var (
 	errReplicaGone = errors.New("the server has lost its replica, and would lose messages in a crash; " +
 		"connect a replica, set appendonly yes and appendfsync always, " + acceptLoss)
 	errNoInfo   = setupError(needsInfo)
+	errNoConfig = setupError("without CONFIG GET, a sender cannot see whether the server has appendonly yes and appendfsync always; " +
+		"grant +config|get, " + acceptLoss + ", and then Config.Replicas to still wait for a replica")
 	errVolatile = setupError("the server loses messages in a crash, because it has neither an append-only file nor a replica; " +
 		"set appendonly yes and appendfsync always, add a replica, " + acceptLoss)
 )
@@ -51,6 +53,7 @@ func requirements() []requirement {
 type settings map[string]string
 
 // readSettings returns the settings of the requirements. info describes the same node.
+// If the server has CONFIG but the user may not run it, the error is errNoConfig.
 func readSettings(ctx context.Context, node *goredis.Client, info serverInfo) (settings, error) {
 	shown := settings{evictionPolicy: info["maxmemory_policy"]}
 	for _, r := range requirements() {
@@ -58,6 +61,9 @@ func readSettings(ctx context.Context, node *goredis.Client, info serverInfo) (s
 			continue
 		}
 		values, err := node.ConfigGet(ctx, r.name).Result()
+		if hasCode(err, "NOPERM") {
+			return shown, errNoConfig
+		}
 		if refusal, refused := refusalOf(err); refused && (refusal.code == "" || !refusal.transient) {
 			break // hosted servers have no common code for a hidden command
 		}
@@ -92,7 +98,7 @@ func (s settings) refusal() error {
 }
 
 // verifyDurability refuses servers that lose confirmed messages. info describes the primary.
-func (t *Transport) verifyDurability(ctx context.Context, info serverInfo) error {
+func (t *Transport) verifyDurability(ctx context.Context, info serverInfo, sends bool) error {
 	if t.cfg.AllowLoss {
 		return nil
 	}
@@ -100,7 +106,7 @@ func (t *Transport) verifyDurability(ctx context.Context, info serverInfo) error
 	if err != nil {
 		return err
 	}
-	if err := t.checkDurability(ctx, node, info); err != nil || !t.cfg.Sharded {
+	if err := t.checkDurability(ctx, node, info, sends); err != nil || !t.cfg.Sharded {
 		return err
 	}
 	return t.client.(*goredis.ClusterClient).ForEachMaster(ctx, func(ctx context.Context, node *goredis.Client) error {
@@ -108,14 +114,15 @@ func (t *Transport) verifyDurability(ctx context.Context, info serverInfo) error
 		if _, answered := refusalOf(err); err != nil && !answered {
 			return nil // a shard that is down must not hold up the others
 		}
-		return t.checkDurability(ctx, node, parseInfo(text))
+		return t.checkDurability(ctx, node, parseInfo(text), sends)
 	})
 }
 
 // checkDurability judges a server that hides its append-only file from CONFIG by INFO, where a replica will do.
-func (t *Transport) checkDurability(ctx context.Context, node *goredis.Client, info serverInfo) error {
+// Only a user who sends needs the privilege to see the settings.
+func (t *Transport) checkDurability(ctx context.Context, node *goredis.Client, info serverInfo, sends bool) error {
 	shown, err := readSettings(ctx, node, info)
-	if err != nil {
+	if err != nil && (sends || !errors.Is(err, errNoConfig)) {
 		return err
 	}
 	if err := shown.refusal(); err != nil || shown[appendOnly] != "" {
