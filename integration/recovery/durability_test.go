@@ -133,6 +133,7 @@ func TestMariaDBHasOnItsDiskWhatAMemberActsOn(t *testing.T) {
 	testenv.Full(t)
 	for name, settings := range map[string][]string{
 		"without a binary log":                  nil,
+		"with a binary log":                     {"log-bin=binlog", "sync-binlog=1"},
 		"with a binary log of another database": {"log-bin=binlog", "sync-binlog=1", "binlog-do-db=other"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -136,7 +136,9 @@ func (t *Transport) findStream(ctx context.Context, js jetstream.JetStream, subj
 		cluster := stream.CachedInfo().Cluster
 		clustered = cluster != nil && cluster.Name != ""
 	}
-	if !clustered { // a single server has no elections
+	// A single server has no elections. A leaf node also names a cluster, and rightly counts as one:
+	// the subject's stream may be at its hub, which does not respond while the link is down.
+	if !clustered {
 		return jetstream.ErrStreamNotFound
 	}
 	return err
