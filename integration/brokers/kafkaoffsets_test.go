@@ -56,9 +56,10 @@ func (s *stoppedService) stopAndForget(t *testing.T, bus *cap.Bus) {
 	}
 }
 
-func (s *stoppedService) start(t *testing.T) *cap.Bus {
+func (s *stoppedService) start(t *testing.T, change ...func(*cap.Options)) *cap.Bus {
 	t.Helper()
-	return harness.StartBus(t, s.store, closing(t, kafka.New(s.cfg)), harness.WithSubscriptions(harness.Subscribe("order.placed", s.seen.Handle)))
+	change = append(change, harness.WithSubscriptions(harness.Subscribe("order.placed", s.seen.Handle)))
+	return harness.StartBus(t, s.store, closing(t, kafka.New(s.cfg)), change...)
 }
 
 func (s *stoppedService) group() string { return s.cfg.Prefix + "g.v1" }
@@ -163,7 +164,7 @@ func TestKafkaGroupRepeatsNothingAfterAnUnlocatedTruncation(t *testing.T) {
 			beyond := kafkaOffset(s.cfg.Prefix+"order.placed", 30, -1)
 			testwait.Eventually(t, "the offset is committed", func() bool { return s.admin.CommitAllOffsets(t.Context(), s.group(), beyond) == nil })
 			produceAt(t, s.cfg, time.Now(), "since")
-			bus := s.start(t)
+			bus := s.start(t, func(o *cap.Options) { o.SucceedMessageExpiredAfter = time.Millisecond }) // the forgotten ids have expired
 			wantReason(t, bus, "truncated partition 0")
 			s.wantEffects(t, bus, append(s.first, "since"))
 		})

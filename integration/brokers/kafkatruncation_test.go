@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 )
@@ -20,6 +21,59 @@ type fixedNote []byte
 
 func (n fixedNote) Read(context.Context) ([]byte, error) { return n, nil }
 func (fixedNote) Write(context.Context, []byte) error    { return nil }
+
+// A mirror or a stream processor writes records with the time of their event. The inbox still has the ids of
+// all that the group has read, so nothing needs to be skipped.
+func TestKafkaGroupSkipsNoBackdatedRecordAfterATruncation(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	for name, commit := range map[string]int64{"the commit is the recorded position": 20, "the commit is after it": 30} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := &stoppedService{store: newStore()}
+			s.cfg, s.admin = kafkaConfig(t)
+			s.cfg.Partitions = 1
+			topic := s.cfg.Prefix + "order.placed"
+			created, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, topic)
+			harness.Must(t, err)
+			want := strings.Fields("a b c d e f g h i j")
+			produceAt(t, s.cfg, time.Now().Add(-2*time.Hour), want...)
+			bus := s.start(t)
+			s.seen.WaitFor(t, want)
+			harness.Stop(t, bus)
+
+			// The group is made to have read further, which the log has then lost.
+			position := fmt.Sprintf(`{%q:{"id":"%x","commits":{"0":{"offset":20,"epoch":-1,"seen":%d}}}}`, topic, created.ID[:], time.Now().UnixMilli())
+			testwait.Eventually(t, "the offset is committed", func() bool {
+				return s.admin.CommitAllOffsets(t.Context(), s.group(), kafkaOffset(topic, commit, -1)) == nil
+			})
+			for i := range commit - 15 {
+				want = append(want, fmt.Sprint("backdated ", i))
+				produceAt(t, s.cfg, time.Now().Add(-time.Hour), want[len(want)-1])
+			}
+			tr := closing(t, withPositions{kafka.New(s.cfg), fixedNote(position)})
+			bus = harness.StartBus(t, s.store, tr, harness.WithSubscriptions(harness.Subscribe("order.placed", s.seen.Handle)))
+			wantReason(t, bus, "truncated partition 0")
+			s.wantEffects(t, bus, want)
+		})
+	}
+}
+
+// withPositions replaces the positions that a bus has recorded.
+type withPositions struct {
+	*kafka.Transport
+
+	positions transport.Note
+}
+
+func (w withPositions) ForVersion(version string) transport.Transport {
+	return withPositions{w.Transport.ForVersion(version).(*kafka.Transport), w.positions}
+}
+
+func (w withPositions) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	src.Positions = w.positions
+	return w.Transport.Receive(ctx, src, deliver)
+}
 
 // The group had read eight records an hour ago. The log has kept two of them, which are a day old.
 func TestKafkaResumesByTimeWhenItsRecordedPositionIsTruncated(t *testing.T) {

@@ -22,6 +22,7 @@ func (c *Consumer) RecallQueues(ctx context.Context) {
 	defer cancel()
 	for _, g := range c.groups {
 		g.source.Positions = c.queueNote(metadata.QueuePositions, g.source)
+		g.source.KeepsIDsFor = min(c.cfg.KeepDone, c.cfg.KeepWhole)
 		stored, err := c.queueNote(metadata.DeclaredTopics, g.source).Read(ctx)
 		if len(stored) > 0 {
 			err = json.Unmarshal(stored, &g.source.Declared)

@@ -40,7 +40,7 @@ func (m *member) truncated(ctx context.Context, cut truncation) error {
 		m.auditor.Lost(ctx, "Kafka truncated partition %d of topic %s, and has lost its latest records", cut.index, cut.topic)
 		return fmt.Errorf("resume after a truncation: %w", err)
 	}
-	m.auditor.Lost(ctx, "Kafka truncated partition %d of topic %s at or after offset %d, and has lost the later records", cut.index, cut.topic, offset)
+	m.auditor.Lost(ctx, "Kafka truncated partition %d of topic %s, and has lost its latest records; the group continues at offset %d", cut.index, cut.topic, offset)
 	at := kgo.EpochOffset{Epoch: -1, Offset: offset}
 	m.mu.Lock()
 	if a := m.assignments[cut.partition]; a != nil && a.acked < a.delivered {
@@ -53,7 +53,8 @@ func (m *member) truncated(ctx context.Context, cut truncation) error {
 }
 
 // resumeOffset skips the records that the group is known to have read, because the inbox may have forgotten them.
-// Those are before its recorded position, and older than that.
+// Those are before its recorded position, and older than that. A producer can backdate a record, so none is
+// skipped whose id the inbox would still have.
 func (m *member) resumeOffset(ctx context.Context, cut truncation) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
 	defer cancel()
@@ -65,15 +66,17 @@ func (m *member) resumeOffset(ctx context.Context, cut truncation) (int64, error
 	end, endErr := m.offsetAt(ctx, log, logEnd) // before the times, so that it includes no record which they miss
 	newer, newerErr := m.offsetAt(ctx, log, at.Seen+1)
 	recent, recentErr := m.offsetAt(ctx, log, at.Seen-maxStampAge.Milliseconds())
-	switch err := cmp.Or(startErr, endErr, newerErr, recentErr); {
+	// The other half of the ids' time is left for reading them again.
+	kept, keptErr := m.offsetAt(ctx, log, max(anyTime, time.Now().Add(-m.src.KeepsIDsFor/2).UnixMilli()))
+	switch err := cmp.Or(startErr, endErr, newerErr, recentErr, keptErr); {
 	case err != nil:
 		return 0, err
 	case !cut.reset && cut.to > start: // Kafka has located the truncation
 		return cut.to, nil
 	case at.Offset < cut.from && at.Offset <= min(newer, end): // the truncation is after the position
-		return max(cut.to, at.Offset), nil
+		return max(cut.to, min(at.Offset, kept)), nil
 	}
-	return max(cut.to, min(at.Offset, recent, end)), nil
+	return max(cut.to, min(at.Offset, recent, kept, end)), nil
 }
 
 // recordedPosition returns a topic with only one partition, and the position in that. It is zero if there is none.
