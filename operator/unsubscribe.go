@@ -51,8 +51,10 @@ func (o *Operator) absentSubscriptions(ctx context.Context, instances []Instance
 	return absent, nil
 }
 
+// anyHas also counts a handler of that name in a shared order, because the subscription's messages follow it.
 func anyHas(instances []Instance, id SubscriptionID) bool {
-	return slices.ContainsFunc(instances, func(in Instance) bool { return in.Has(id) })
+	isIt := func(s Subscription) bool { return s.ID() == id || s.Group == id.Group && s.Handler == id.Subscriber }
+	return slices.ContainsFunc(instances, func(in Instance) bool { return slices.ContainsFunc(in.Subscriptions, isIt) })
 }
 
 // RemoveOptions configure RemoveSubscription.
@@ -93,7 +95,7 @@ func (o *Operator) RemoveSubscription(ctx context.Context, id SubscriptionID, op
 		r.Unbound = distinctNames(append(r.Unbound, after.Unneeded...))
 	}
 	var removal Result
-	if !opts.DryRun && len(groups) > 0 {
+	if !opts.DryRun {
 		if removal, err = o.changeGroup(ctx, ActionRemoveSubscription, id.target(), func() error { return o.undefine(ctx, id, groups) }); err != nil {
 			return r, err
 		}
@@ -103,7 +105,7 @@ func (o *Operator) RemoveSubscription(ctx context.Context, id SubscriptionID, op
 	return r, err
 }
 
-// removable returns the definitions that have a subscription. There are none if it has been removed already.
+// removable returns the definitions that have or had a subscription. Its bindings can outlast it.
 func (o *Operator) removable(ctx context.Context, id SubscriptionID) ([]*groupdef.Group, error) {
 	groups, err := groupdef.All(ctx, o.store)
 	if err == nil {
@@ -114,17 +116,19 @@ func (o *Operator) removable(ctx context.Context, id SubscriptionID) ([]*groupde
 	}
 	groups = slices.DeleteFunc(groups, func(g *groupdef.Group) bool { return g.Name != id.Group })
 	var names []string
-	wasRemoved := false
 	for _, g := range groups {
 		for _, s := range g.Subscriptions {
 			names = append(names, s.Name)
 		}
-		wasRemoved = wasRemoved || slices.ContainsFunc(g.Former, func(f groupdef.Former) bool { return f.Subscriber == id.Subscriber })
 	}
-	if !wasRemoved && !slices.Contains(names, id.Subscriber) {
+	groups = slices.DeleteFunc(groups, func(g *groupdef.Group) bool {
+		had := slices.ContainsFunc(g.Former, func(f groupdef.Former) bool { return f.Subscriber == id.Subscriber })
+		return !had && g.Subscription(id.Subscriber) == nil
+	})
+	if len(groups) == 0 {
 		return nil, fmt.Errorf("%w; it has %q", ErrNoSuchSubscription, distinctNames(names))
 	}
-	return slices.DeleteFunc(groups, func(g *groupdef.Group) bool { return g.Subscription(id.Subscriber) == nil }), nil
+	return groups, nil
 }
 
 func (o *Operator) checkAbsent(ctx context.Context, id SubscriptionID) error {

@@ -55,6 +55,21 @@ func (r roles) start(t *testing.T, subs ...subscribe.Subscription) *cap.Bus {
 	})
 }
 
+// remove returns when an instance has removed the bindings of a subscription.
+func (r roles) remove(t *testing.T, bus *cap.Bus, name string) operator.Removal {
+	t.Helper()
+	op, err := bus.Operator()
+	harness.Must(t, err)
+	removal, err := op.RemoveSubscription(t.Context(), operator.SubscriptionID{Group: matrixGroup, Subscriber: name}, operator.RemoveOptions{})
+	harness.Must(t, err)
+	testwait.Eventually(t, "the instance has called Unbind", func() bool {
+		groups, err := groupdef.All(t.Context(), r.store)
+		harness.Must(t, err)
+		return len(groups[0].Unneeded) == 0
+	})
+	return removal
+}
+
 func (r roles) rowsOf(topic string) (n int) {
 	for _, rec := range r.store.Records(storage.Inbox) {
 		if rec.Topic == topic {
@@ -129,15 +144,9 @@ func TestRemovedSubscriptionLosesItsBinding(t *testing.T) {
 		publishInOrder(t, bus, "order.paid", 3)
 		testwait.Eventually(t, "the messages wait", func() bool { return r.rowsOf("order.paid") == 3 })
 
-		removal, err := op.RemoveSubscription(t.Context(), id, operator.RemoveOptions{})
-		if err != nil || removal.Done != 3 || !slices.Equal(removal.Unbound, []string{"order.paid"}) {
-			t.Fatalf("the removal is %+v, %v", removal, err)
+		if removal := r.remove(t, bus, "order.paid"); removal.Done != 3 || !slices.Equal(removal.Unbound, []string{"order.paid"}) {
+			t.Fatalf("the removal is %+v", removal)
 		}
-		testwait.Eventually(t, "the instance has called Unbind", func() bool {
-			groups, err := groupdef.All(t.Context(), r.store)
-			harness.Must(t, err)
-			return len(groups[0].Unneeded) == 0
-		})
 		publishInOrder(t, bus, "order.paid", 1)
 		placed.WaitFor(t, publishInOrder(t, bus, "order.placed", 1)) // its key puts it behind the other
 		if n := r.rowsOf("order.paid"); n != 3 {

@@ -92,15 +92,21 @@ const (
 	joinReserve = 3 * time.Second
 )
 
-// timeToLearn returns how long a running instance may take to store rows for this one's subscriptions in a group.
-func (r *Reporter) timeToLearn(ctx context.Context, in operator.Instance, group string) time.Duration {
+// mustLearn reports whether an instance of 0.12.0 lacks one of this one's subscriptions in a group. It knows of
+// those only while they are reported.
+func (r *Reporter) mustLearn(in operator.Instance, group string) bool {
 	isLacking := func(own operator.Subscription) bool {
 		return own.Group == group && !slices.ContainsFunc(in.Subscriptions, func(s operator.Subscription) bool { return s.ID() == own.ID() && s.Topic == own.Topic })
 	}
+	return storesNoDefinitions(in) && in.Serves(group) && slices.ContainsFunc(r.self.Subscriptions, isLacking)
+}
+
+// timeToLearn returns how long a running instance may take to store rows for this one's subscriptions in a group.
+func (r *Reporter) timeToLearn(ctx context.Context, in operator.Instance, group string) time.Duration {
 	if !storesNoDefinitions(in) {
 		return groupdef.MaxAge
 	}
-	if !in.Serves(group) || !slices.ContainsFunc(r.self.Subscriptions, isLacking) {
+	if !r.mustLearn(in, group) {
 		return 0
 	}
 	deadline, bounded := ctx.Deadline()

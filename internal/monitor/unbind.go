@@ -64,7 +64,7 @@ func (r *Reporter) unbind(ctx context.Context, group, formerHolder string) error
 	if err != nil || claimed.Unbinder != r.self.ID {
 		return err
 	}
-	outage := r.unbindInBroker(ctx, group, claimed.Unneeded)
+	outage := r.unbindInBroker(transport.ContextWithKeptTopics(ctx, claimed.Topics()), group, claimed.Unneeded)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
 	defer cancel()
 	_, err = groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {

@@ -191,11 +191,23 @@ func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) 
 		parts = append(parts, t.ForVersion(group[dot+1:]).(*Transport).split(src)...)
 	}
 	for _, p := range parts {
-		if err := p.unbind(ctx, group, p.cfg.withRouted(p.src.Topics)); err != nil {
+		if err := p.unbind(ctx, group, p.cfg.onlyFor(p.src.Topics, transport.KeptTopics(ctx))); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// onlyFor returns the topics whose bindings the removed patterns need, and the kept ones do not.
+func (c Config) onlyFor(removed, kept []string) []string {
+	kept = c.withRouted(kept)
+	return slices.DeleteFunc(c.withRouted(removed), func(topic string) bool {
+		from := c.binding(topic)
+		return slices.ContainsFunc(kept, func(other string) bool {
+			needed := c.binding(other)
+			return needed.Exchange == from.Exchange && needed.Key == from.Key
+		})
+	})
 }
 
 func (t *Transport) unbind(ctx context.Context, group string, topics []string) error {

@@ -329,3 +329,56 @@ func TestKeyKeepsItsOrderWhenItsPublisherMovesToNewTables(t *testing.T) {
 		j.Want(t, "1", "2", "3")
 	})
 }
+
+func TestBroadcastWithoutAnInstanceFailsNoMessage(t *testing.T) {
+	t.Parallel()
+	for _, returnsAs := range []string{"worker", "another role"} {
+		synctest.Test(t, func(t *testing.T) {
+			j, r := testrig.NewJournal(), onBroker(t, cap.Options{UnhandledAfter: time.Minute})
+			cache := subscribe.Broadcast(func(context.Context) {})
+			web := beside(t, r, on("price.changed", cache)).Started(t)
+			testrig.MustDo(t, beside(t, r, on("order.placed", cache, subscribe.Name("worker"))).Started(t).Stop(t.Context()))
+			testrig.Elapse(time.Minute)
+			placeOrders(t, web, "1")
+			testrig.Elapse(5 * time.Minute)
+			beside(t, r, subscribe.To("order.placed", j.Handler, cache, subscribe.Name(returnsAs))).Started(t)
+			testrig.Elapse(5 * time.Minute)
+			j.Want(t, "1")
+			for _, rec := range r.Store.Records(storage.Inbox) {
+				if rec.State() != storage.StateSucceeded {
+					t.Errorf("%s: a row of %q is %s: %s", returnsAs, rec.Subscriber, rec.State(), rec.LastError)
+				}
+			}
+		})
+	}
+}
+
+func TestOtherRoleFailsNoRowThatFollowsItsHandler(t *testing.T) {
+	t.Parallel()
+	inOrder := subscribe.OrderedWith("x")
+	for name, c := range map[string]struct {
+		web           subscribe.Subscription
+		before, after []subscribe.Option
+	}{
+		"into an order":            {web: on("other"), after: []subscribe.Option{inOrder}},
+		"out of an order":          {web: on("other"), before: []subscribe.Option{inOrder}},
+		"out of that role's order": {web: on("other", inOrder), before: []subscribe.Option{inOrder}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for offset := range 10 { // one of them puts a poll of the web role inside the Start
+				synctest.Test(t, func(t *testing.T) {
+					j, r := testrig.NewJournal(), onBroker(t, cap.Options{UnhandledAfter: 30 * time.Second})
+					web := beside(t, r, c.web).Started(t)
+					testrig.MustDo(t, beside(t, r, c.web, subscribe.To("order.placed", j.Handler, c.before...)).Started(t).Stop(t.Context()))
+					placeOrders(t, web, "1", "2", "3")
+					testrig.Elapse(40*time.Second + time.Duration(offset)*500*time.Millisecond)
+					worker := beside(t, r, c.web, subscribe.To("order.placed", j.Handler, c.after...)).Started(t)
+					testrig.Elapse(5 * time.Minute)
+					j.Want(t, "1", "2", "3")
+					testrig.WantHealth(t, "after the move", worker.Health(t.Context()), true, true, true)
+				})
+			}
+		})
+	}
+}

@@ -144,3 +144,22 @@ func TestUpgradeOfRunningRolesIsNotRefused(t *testing.T) {
 		j.Want(t, "1")
 	})
 }
+
+// An instance of 0.12.0 forgets a subscription a minute after its last instance, whatever the definition says.
+func TestStartAfterARollbackWaitsForTheOldRelease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := onBroker(t, cap.Options{})
+		report := operator.Instance{ID: "old", Version: "v1", Subscriptions: []operator.Subscription{{Group: "test", Name: "#", Topic: "#", DefaultOrder: true}}}
+		testrig.MustDo(t, metadata.Open[operator.Instance](r.Store, metadata.Instances).Put(t.Context(), report.ID, report, time.Hour))
+		for i := range 2 {
+			begun := time.Now()
+			next := beside(t, r, on("#"), on("order.placed")).Started(t)
+			if took := time.Since(begun); took <= metadata.SyncInterval {
+				t.Errorf("start %d has taken %s", i+1, took)
+			}
+			testrig.MustDo(t, next.Stop(t.Context()))
+			testrig.Elapse(5 * time.Minute)
+		}
+	})
+}

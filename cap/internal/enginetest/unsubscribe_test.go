@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 )
 
 // unbindingQueue records the calls of Unbind, which take a time.
@@ -25,9 +26,9 @@ type unbindingQueue struct {
 	takes time.Duration
 }
 
-func (q unbindingQueue) Unbind(_ context.Context, group string, topics ...string) error {
+func (q unbindingQueue) Unbind(ctx context.Context, group string, topics ...string) error {
 	time.Sleep(q.takes)
-	q.calls.Add(fmt.Sprint("unbind ", group, topics))
+	q.calls.Add(fmt.Sprint("unbind ", group, topics, " but keep ", transport.KeptTopics(ctx)))
 	return nil
 }
 
@@ -71,7 +72,7 @@ func TestOperatorRemovesASubscription(t *testing.T) {
 		if got := inboxStates(r, "order.placed", "order.placed"); !maps.Equal(got, map[string]int{"failed " + storage.GivenUpError: 3}) {
 			t.Errorf("its rows are %v", got)
 		}
-		calls.Want(t, "unbind test.v1[order.placed]")
+		calls.Want(t, "unbind test.v1[order.placed] but keep [order.*]")
 		audit, err := r.MustOperator(t).Audit(t.Context(), "", 10)
 		if err != nil || !slices.ContainsFunc(audit, func(e operator.AuditEntry) bool { return e.Action == operator.ActionRemoveSubscription }) {
 			t.Errorf("the audit log is %+v, %v", audit, err)
@@ -114,7 +115,7 @@ func TestStartWaitsForTheRemovalOfItsBinding(t *testing.T) {
 		testrig.MustDo(t, next.Start(t.Context()))
 		calls.Add("started")
 		testrig.Elapse(time.Minute)
-		calls.Want(t, "unbind test.v1[b]", "started")
+		calls.Want(t, "unbind test.v1[b] but keep [a]", "started")
 	})
 }
 
@@ -129,6 +130,50 @@ func TestRemovalAllowsANewNameAndItsRollback(t *testing.T) {
 			testrig.MustDo(t, err)
 			testrig.MustDo(t, beside(t, r, next).Started(t).Stop(t.Context()))
 			testrig.MustDo(t, old.Start(t.Context()))
+		})
+	}
+}
+
+func TestRemovalNamesTheTopicsThatStay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, calls := withUnbinding(t, 0)
+		testrig.MustDo(t, beside(t, r, on("a"), on("order.*"), on("order.placed")).Started(t).Stop(t.Context()))
+		beside(t, r, on("a")).Started(t)
+		_, err := remove(t, r, "order.*", operator.RemoveOptions{})
+		testrig.MustDo(t, err)
+		testrig.Elapse(time.Minute)
+		calls.Want(t, "unbind test.v1[order.*] but keep [a order.placed]")
+	})
+}
+
+func TestRemovalIsRefusedForAHandlerThatRunsInAnOrder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := onBroker(t, cap.Options{})
+		testrig.MustDo(t, beside(t, r, on("a")).Started(t).Stop(t.Context()))
+		beside(t, r, on("a", subscribe.OrderedWith("x"))).Started(t)
+		if _, err := remove(t, r, "a", operator.RemoveOptions{}); !errors.Is(err, operator.ErrSubscriptionRuns) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestRemovedBroadcastLosesItsBinding(t *testing.T) {
+	t.Parallel()
+	cache := subscribe.Broadcast(func(context.Context) {})
+	for _, dropped := range []string{"stock.changed", "price.*"} {
+		synctest.Test(t, func(t *testing.T) {
+			r, calls := withUnbinding(t, 0)
+			kept := on("price.changed", cache)
+			testrig.MustDo(t, beside(t, r, kept, on(dropped, cache)).Started(t).Stop(t.Context()))
+			beside(t, r, kept).Started(t)
+			testrig.Elapse(time.Minute)
+			id := operator.SubscriptionID{Group: "test.broadcast", Subscriber: dropped}
+			_, err := r.MustOperator(t).RemoveSubscription(t.Context(), id, operator.RemoveOptions{})
+			testrig.MustDo(t, err)
+			testrig.Elapse(time.Minute)
+			calls.Want(t, "unbind test.broadcast.v1["+dropped+"] but keep [price.changed]")
 		})
 	}
 }

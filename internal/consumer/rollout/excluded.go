@@ -33,11 +33,14 @@ func (g *Group) PassOn(ctx context.Context, r *engine.Row) {
 	g.ro.cfg.Executor.Release(r)
 }
 
-// clearAway frees the key of a row whose topic has left its subscription. It reports false after an error.
+// clearAway frees the key of a row whose topic has left its subscription. It reports false after an error, and
+// for a row that another instance must move.
 func (g *Group) clearAway(ctx context.Context, r *engine.Row) bool {
 	switch targets := g.targets(r.Record); {
 	case len(targets) > 0:
 		g.reassign(ctx, r, targets)
+	case g.defined().movesElsewhere(r.Subscriber, r.Topic):
+		return false
 	case r.Key != "" && g.ro.routeOf(r.Record).SharesOrder(): // if its handler returns, later messages will have overtaken it
 		g.ro.EndUnserved(r)
 	default:

@@ -10,13 +10,14 @@ import (
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/message/pattern"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 
 // targets returns this instance's subscriptions to which a row must move. A row follows its handler, once the
 // definition no longer has the row's topic under the row's subscriber. One that was imported from .NET CAP has only
-// a default name, and moves to all that match.
+// a default name, and moves to all that match. A row of a broadcast or reply moves to any, because it serves all.
 func (g *Group) targets(rec *storage.Record) []*attempt.Route {
 	d := g.defined()
 	if d.Subscription(rec.Subscriber).Overlaps(rec.Topic) {
@@ -26,7 +27,8 @@ func (g *Group) targets(rec *storage.Record) []*attempt.Route {
 	isOfRow := func(name string) bool { return name == rec.Subscriber || setAsideName(name) == rec.Subscriber }
 	for _, rt := range matching {
 		handler := rt.HandlerOf(rec.Topic).Name
-		if slices.ContainsFunc(append(d.SubscribersOf(handler, time.Time{}), handler, rt.Name), isOfRow) {
+		relays := rt.Announce != nil && d.Knows(rec.Subscriber)
+		if relays || slices.ContainsFunc(append(d.SubscribersOf(handler, time.Time{}), handler, rt.Name), isOfRow) {
 			return []*attempt.Route{rt}
 		}
 	}
@@ -34,6 +36,22 @@ func (g *Group) targets(rec *storage.Record) []*attempt.Route {
 		return matching
 	}
 	return nil
+}
+
+// movesElsewhere reports whether the rows that a subscriber has had for a topic or pattern follow a handler that
+// this instance lacks. They are left to the instances that have it.
+func (d *definition) movesElsewhere(subscriber, topic string) bool {
+	for _, f := range d.Former {
+		if f.Subscriber != subscriber || !pattern.Overlap(f.Topic, topic) {
+			continue
+		}
+		for i := range d.lacking {
+			if h := &d.lacking[i]; (h.name == f.Name || h.relays) && pattern.Overlap(h.route.Topic, topic) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // admitOrReassign is Config.Admit for rows whose subscription may no longer exist.

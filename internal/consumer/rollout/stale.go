@@ -3,6 +3,7 @@ package rollout
 import (
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
@@ -24,9 +25,18 @@ func (ro *Rollout) endStale(ctx context.Context, lease *engine.Lease) (some bool
 		for _, rt := range g.routes {
 			q.Spared = append(q.Spared, storage.SubscriptionName{Group: name, Subscriber: rt.Name})
 		}
-		for _, s := range g.defined().Subscriptions {
-			if ro.queues[queueKey{name, s.Name}] == nil {
-				q.Spared = append(q.Spared, storage.SubscriptionName{Group: name, Subscriber: s.Name})
+		spare := func(subscriber string) {
+			if spared := (storage.SubscriptionName{Group: name, Subscriber: subscriber}); !slices.Contains(q.Spared, spared) {
+				q.Spared = append(q.Spared, spared)
+			}
+		}
+		d := g.defined()
+		for _, s := range d.Subscriptions {
+			spare(s.Name)
+		}
+		for _, f := range d.Former {
+			if d.movesElsewhere(f.Subscriber, f.Topic) {
+				spare(f.Subscriber)
 			}
 		}
 	}

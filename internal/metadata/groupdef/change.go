@@ -51,7 +51,8 @@ func (g *Group) Adopt(declared Subscription) {
 
 // Narrow takes away the topics that no running instance has. running has the group's subscriptions in all of them.
 // A subscription without an instance keeps its topics, except for handlers that now run in another subscription.
-// Those go at once, and any other topic only if isGone agrees.
+// Those go at once, and any other topic only if isGone agrees. One that relays also gives way to a running
+// subscription for its topic, because a message has only one row for both.
 func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Handler) bool) {
 	for i := range g.Subscriptions {
 		s := &g.Subscriptions[i]
@@ -59,7 +60,8 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 		for _, h := range slices.Clone(s.Handlers) {
 			runs := slices.ContainsFunc(variants, func(r Subscription) bool { return r.indexOfTopic(h.Topic) >= 0 })
 			hasMoved := slices.ContainsFunc(running, func(r Subscription) bool { return r.Name != s.Name && r.hasHandler(h.Name) })
-			followsInstances := len(variants) > 0 || s.Relays
+			isReplaced := s.Relays && slices.ContainsFunc(running, func(r Subscription) bool { return r.Overlaps(h.Topic) })
+			followsInstances := len(variants) > 0 || isReplaced
 			if !runs && (hasMoved || followsInstances && isGone(s, h)) {
 				s.Handlers = slices.DeleteFunc(s.Handlers, func(other Handler) bool { return other == h })
 				g.remember(s.Name, h)
@@ -77,13 +79,12 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 }
 
 // Remove takes away a subscription, and adds to Unneeded the topics that it has had and no other one has.
+// It does that also for one that Narrow has taken away.
 func (g *Group) Remove(name string) {
-	s := g.Subscription(name)
-	if s == nil {
-		return
-	}
-	for _, h := range s.Handlers {
-		g.remember(name, h)
+	if s := g.Subscription(name); s != nil {
+		for _, h := range s.Handlers {
+			g.remember(name, h)
+		}
 	}
 	g.Subscriptions = slices.DeleteFunc(g.Subscriptions, func(s Subscription) bool { return s.Name == name })
 	for _, f := range g.Former {

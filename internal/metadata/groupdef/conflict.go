@@ -46,7 +46,8 @@ func (g *Group) checkPair(own *Group, s, stored Subscription) error {
 			case unrelated:
 			case renamesOrder:
 				return fmt.Errorf("the order %s of group %s is new, and this program lacks the order %s, which has the same handler %s; "+
-					"keep the old name in subscribe.OrderedWith or Sequential, or add subscribe.Unrelated(%q) if no key needs its order during the rollout",
+					"keep the old name in subscribe.OrderedWith or Sequential, or add subscribe.Unrelated(%q) if no key needs its order during the rollout; "+
+					"a different handler also needs a subscribe.Name of its own",
 					s.Name, g.Name, stored.Name, h.Name, stored.Name)
 			case renamesHandler:
 				return fmt.Errorf("subscription %s of group %s is new, and this program lacks the subscription %s, which also takes its messages, "+

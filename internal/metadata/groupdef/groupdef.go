@@ -90,6 +90,14 @@ func (g *Group) Takes(topic string) bool {
 	return slices.ContainsFunc(g.Subscriptions, func(s Subscription) bool { return !s.BrokerRetry && s.Overlaps(topic) })
 }
 
+// Topics returns the patterns of all subscriptions.
+func (g *Group) Topics() (topics []string) {
+	for _, s := range g.Subscriptions {
+		topics = append(topics, s.Topics()...)
+	}
+	return topics
+}
+
 // HasTopic reports whether a subscription has exactly this topic or pattern.
 func (g *Group) HasTopic(topic string) bool {
 	return slices.ContainsFunc(g.Subscriptions, func(s Subscription) bool { return s.indexOfTopic(topic) >= 0 })
