@@ -17,9 +17,11 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -381,4 +383,35 @@ func TestOtherRoleFailsNoRowThatFollowsItsHandler(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRefusedMessageHoldsItsKeyWithoutAnInstance(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, r := testrig.NewJournal(), onBroker(t, cap.Options{})
+		audit, charge := on("order.*"), subscribe.To("order.placed", j.Handler, subscribe.Ordered(), subscribe.HoldOnFailure())
+		testrig.MustDo(t, beside(t, r, audit, charge).Started(t).Stop(t.Context()))
+		refuseSecond := func(m *transport.Message) (transport.Identity, error) {
+			if m.ID == "2" {
+				return transport.Identity{}, testrig.ErrInjected
+			}
+			return transport.Identity{}, nil
+		}
+		broker := r.Options().Transport
+		web := r.Again(t, cap.Options{Transport: broker, MapForeign: refuseSecond}, audit).Started(t)
+		for _, id := range []string{"1", "2", "3"} {
+			m := &transport.Message{ID: id, Topic: "order.placed", Headers: map[string]string{transport.HeaderKey: "k"}, Body: []byte(strconv.Quote(id))}
+			testrig.MustDo(t, broker.Send(t.Context(), []*transport.Message{m})[0])
+		}
+		testrig.MustDo(t, web.Stop(t.Context()))
+		beside(t, r, audit, charge).Started(t)
+		testrig.Elapse(time.Minute)
+		j.Want(t, "1")
+
+		held := operator.Filter{Box: operator.Received, Subscriber: "order.placed", States: []operator.State{operator.Failed}}
+		_, err := r.MustOperator(t).GiveUpMatching(t.Context(), held, operator.Bulk{})
+		testrig.MustDo(t, err)
+		testrig.Elapse(time.Minute)
+		j.Want(t, "1", "3")
+	})
 }

@@ -51,7 +51,7 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 				continue
 			}
 			lacking := lackingHandler{name: h.Name, relays: s.Relays, route: attempt.Route{
-				Name: s.Name, Topic: h.Topic,
+				Name: s.Name, Topic: h.Topic, Holds: s.Holds,
 				Ordered: s.Order != groupdef.Unordered, DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
 			}}
 			if s.SharesOrder() {
@@ -66,15 +66,17 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 }
 
 // RecordsForOthers returns the unowned rows of a message for the defined subscriptions that own does not cover.
-// A handler that is in two subscriptions during a rollout gets one row.
+// A handler that is in two subscriptions during a rollout gets one row. A faulty message gets only the rows that
+// hold its key, and no failure callback for them.
 func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record, keys orderkey.Keys) []*storage.Record {
 	d := g.defined()
-	if len(d.lacking) == 0 || message.Fault != "" {
+	if len(d.lacking) == 0 {
 		return nil
 	}
 	base := *message
 	base.Key = ""
 	base.FaultHold = false
+	base.FaultCallback = false
 	base.Shared = true
 	all := slices.Clip(own)
 	for i := range d.lacking {
@@ -82,11 +84,23 @@ func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record,
 		covers := func(rec *storage.Record) bool {
 			return h.relays || rec.Subscriber == h.route.Name || d.hasMoves && g.handlerOf(rec) == h.name
 		}
-		if h.route.Matches(base.Topic) && !slices.ContainsFunc(all, covers) {
+		needsRow := base.Fault == "" || h.route.Holds && keys.For(&h.route) != ""
+		if needsRow && h.route.Matches(base.Topic) && !slices.ContainsFunc(all, covers) {
 			all = append(all, keys.Record(&h.route, &base))
 		}
 	}
 	return all[len(own):]
+}
+
+// OthersTake reports whether a handler that this instance lacks takes a topic.
+func (g *Group) OthersTake(topic string) bool {
+	lacking := g.defined().lacking
+	for i := range lacking {
+		if lacking[i].route.Matches(topic) {
+			return true
+		}
+	}
+	return false
 }
 
 // handlerOf returns the name of a row's handler.

@@ -37,6 +37,7 @@ func (g *Group) Adopt(declared Subscription) {
 	}
 	s.Order = declared.Order
 	s.BrokerRetry = declared.BrokerRetry
+	s.Holds = declared.Holds
 	s.Relays = declared.Relays
 	s.Service = declared.Service
 	s.Unrelated = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Unrelated, declared.Unrelated))))

@@ -39,6 +39,8 @@ type Subscription struct {
 	Name     string    `json:"name"`
 	Handlers []Handler `json:"handlers"`
 	Order    Order     `json:"order,omitempty"`
+	// Holds is set for subscribe.HoldOnFailure.
+	Holds bool `json:"holds,omitempty"`
 	// MixedKeys means that unfinished rows may have the keys of another Order, or of another scope.
 	MixedKeys bool `json:"mixed_keys,omitempty"`
 	// Service is the DefaultGroupName of the program that has it.
