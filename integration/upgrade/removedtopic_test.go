@@ -19,7 +19,7 @@ func testRemovedTopic(t *testing.T, d *deployment, firstProgram, secondProgram s
 	without.ShipTopic = "plain.other"
 	rolledBack := start(t, firstProgram, "rolled back", with)
 	first := start(t, firstProgram, "first", without)
-	rolledBack.stop()
+	rolledBack.kill() // its report outlives it, so the topic stays for now
 	awaitRowOf := func(subscriber string) {
 		testwait.Eventually(t, "a row waits for "+subscriber, func() bool {
 			return slices.ContainsFunc(first.do("list").Rows, func(m *operator.Message) bool {
@@ -31,7 +31,7 @@ func testRemovedTopic(t *testing.T, d *deployment, firstProgram, secondProgram s
 	awaitRowOf(format7.Ship)
 	first.stop()
 
-	// The row is set aside after a minute, by an instance that no longer knows of one with the topic.
+	// The row is set aside, at the latest after a minute, by an instance that no longer knows of one with the topic.
 	must(t, d.db.Exec("UPDATE cap_received SET added_at = added_at - interval '2 minutes'").Error)
 	must(t, d.db.Exec("DELETE FROM cap_bus_metadata").Error)
 	first = start(t, firstProgram, "first, restarted", without)

@@ -188,8 +188,8 @@ func (s *Store) apply(ctx context.Context, db dialect.Conn, list []Migration) er
 	return nil
 }
 
-// optional reports whether the store can start without a step. Only messages larger
-// than MySQL's max_allowed_packet need the chunks, and only operators the metadata.
+// optional reports whether the store can publish and receive without a step. Only messages larger
+// than MySQL's max_allowed_packet need the chunks. A bus that starts without the metadata fails with its own error.
 func optional(m Migration) bool { return m.Name == "chunks" || m.Name == "metadata" }
 
 var (

@@ -33,7 +33,7 @@ func wantWhole(t *testing.T, from string, got []*storage.Record, want *storage.R
 func TestTenMiBMessageIsStoredInItsRow(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	must(t, s.MigrateDown(t.Context(), 3))
+	must(t, s.DB().Exec("DROP TABLE cap_chunks").Error)
 	must(t, s.Check(t.Context()))
 	m, rec := sqltest.Join(t, s, storage.Inbox), largeMessage(100, 10<<20)
 	_, err := m.Accept(t.Context(), rec)
