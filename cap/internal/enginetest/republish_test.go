@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +18,7 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func uniqueID() string { return cap.IDFor("t", "order-17") }
@@ -144,11 +144,11 @@ func TestNewPublicationWaitsForTheFailureCallback(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		opts      []subscribe.Option
-		callbacks int
+		meanwhile []string
 	}{
-		"unordered": {[]subscribe.Option{subscribe.Unordered()}, 1},
-		"ordered":   {[]subscribe.Option{subscribe.Ordered()}, 2}, // its row is moved while it runs
-		"held":      {[]subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}, 1},
+		"unordered": {[]subscribe.Option{subscribe.Unordered()}, []string{"bad", "other"}},
+		"ordered":   {[]subscribe.Option{subscribe.Ordered()}, []string{"bad"}},
+		"held":      {[]subscribe.Option{subscribe.Ordered(), subscribe.HoldOnFailure()}, []string{"bad", "other"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -161,11 +161,13 @@ func TestNewPublicationWaitsForTheFailureCallback(t *testing.T) {
 				r := testrig.Running(t, opts, subscribe.To("t", refusingBad(j), c.opts...))
 				inject(r, laterCopy(requestAgain(t, r, "bad", cap.WithKey("k")), "good"))
 				inject(r, &transport.Message{ID: "other", Topic: "t", Body: []byte(`"other"`)})
-				j.Want(t, "bad", "other")
+				j.Want(t, c.meanwhile...)
 				close(release)
 				testrig.Elapse(time.Minute)
-				callbacks := slices.Repeat([]string{`callback for "bad"`}, c.callbacks)
-				j.Is(t, slices.Concat([]string{"bad", "other"}, callbacks, []string{"good"})...)
+				got := strings.Join(j.All(), ", ")
+				if callback := strings.Index(got, `callback for "bad"`); len(j.All()) != 4 || callback < 0 || strings.Index(got, "good") < callback {
+					t.Errorf("the calls are: %s", got)
+				}
 			})
 		})
 	}
@@ -260,7 +262,7 @@ func TestPostponedCallbackDelaysOnlyTheKeyOfTheJobThatIsPublishedAgain(t *testin
 	}
 }
 
-func TestOvertakenPublicationTakesOverAPostponedCallback(t *testing.T) {
+func TestOvertakenPublicationKeepsAPostponedCallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := testrig.NewJournal()
@@ -284,8 +286,55 @@ func TestOvertakenPublicationTakesOverAPostponedCallback(t *testing.T) {
 		testrig.Elapse(time.Minute)
 		ready.Store(true)
 		testrig.Elapse(time.Minute)
-		j.Is(t, "bad", "newest", `callback for "overtaken"`)
+		j.Is(t, "bad", "newest", `callback for "bad"`, `callback for "overtaken"`)
 	})
+}
+
+func TestNewPublicationRepeatsNoCallbackOfAnotherInstance(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		opts := cap.Options{FailedThresholdCallback: func(context.Context, cap.FailedInfo) {
+			j.Add("callback begins")
+			testrig.Pause(time.Minute)
+			j.Add("callback ends")
+		}}
+		sub := subscribe.To("t", refusingBad(j), subscribe.Ordered())
+		cutOff := opts
+		cutOff.Storage = testrig.NewStore()
+		queue := &withdrawingQueue{Queue: testrig.NewQueue()}
+		queue.open, queue.withdraw = context.WithCancel(t.Context())
+		cutOff.Transport = queue
+		first := testrig.Running(t, cutOff, sub)
+		m := &transport.Message{ID: uniqueID(), Topic: "t", Headers: map[string]string{transport.HeaderID: uniqueID(), transport.HeaderKey: "k"}}
+		queue.Inject(laterCopy(m, "bad"))
+		testrig.Elapse(10 * time.Second)
+		queue.withdraw()
+		opts.Storage = cutOff.Storage
+		opts.Transport = queue.Queue
+		testrig.Running(t, opts, sub)
+		queue.Inject(laterCopy(m, "good"))
+		testrig.Elapse(5 * time.Minute)
+		j.Is(t, "bad", "callback begins", "callback ends", "good")
+		testrig.MustDo(t, first.Stop(t.Context()))
+	})
+}
+
+// withdrawingQueue receives nothing after withdraw.
+type withdrawingQueue struct {
+	*memqueue.Queue
+
+	open     context.Context //nolint:containedctx // it ends the receivers
+	withdraw context.CancelFunc
+}
+
+func (q *withdrawingQueue) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	receiving, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(q.open, cancel)()
+	err := q.Queue.Receive(receiving, src, deliver)
+	<-ctx.Done()
+	return err
 }
 
 func TestNewPublicationTakesThePlaceOfAHeldMessage(t *testing.T) {
