@@ -95,7 +95,14 @@ func (w *watcher) run(db *sql.DB, idleTime time.Duration) {
 		calm := slices.Max(recent[:])
 		if trimming = peak > 2*calm+noise; trimming {
 			peak = calm
-			db.SetConnMaxIdleTime((calmSeconds - 1) * time.Second) // the pool closes them at once
+			shortenIdleTime(db)
 		}
 	}
+}
+
+// shortenIdleTime makes the pool close the unused connections at once. If its Close has just begun, database/sql
+// panics with a send on a closed channel, and nothing tells that beforehand. No lock stays held.
+func shortenIdleTime(db *sql.DB) {
+	defer func() { _ = recover() }()
+	db.SetConnMaxIdleTime((calmSeconds - 1) * time.Second)
 }

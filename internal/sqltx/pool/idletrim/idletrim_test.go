@@ -17,6 +17,7 @@ type connector struct {
 	driver.Connector
 
 	opened, reuses atomic.Int64
+	closing        time.Duration // how long it takes to close a connection
 }
 
 func (c *connector) Reuses() int64 { return c.reuses.Load() }
@@ -32,7 +33,10 @@ type conn struct {
 	connector *connector
 }
 
-func (*conn) Close() error { return nil }
+func (c *conn) Close() error {
+	time.Sleep(c.connector.closing)
+	return nil
+}
 
 func (c *conn) ResetSession(context.Context) error {
 	c.connector.reuses.Add(1)
@@ -110,6 +114,24 @@ func TestConnectionsOfABurstAreClosed(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPoolCanBeClosedAsABurstEnds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t)
+		p.closing = time.Minute // so the pool is still closing the connections of the first burst when the second ends
+		p.use(8, time.Millisecond)
+		p.serve(3, 15)
+		p.use(8, time.Millisecond)
+		if err := p.Close(); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Hour)
+		if n := p.Stats().OpenConnections; n != 0 {
+			t.Errorf("%d connections are open", n)
+		}
+	})
 }
 
 func TestSteadyTrafficKeepsTheConnectionsThatItRarelyNeeds(t *testing.T) {
