@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -27,19 +28,40 @@ func liveHeapMiB() int {
 func TestPulsarPrefetchesLittleOfALargeBacklog(t *testing.T) { //nolint:paralleltest // it measures the heap
 	const backlog = 500
 	tr := newPulsarSpace(t).open(nil, pulsar.Config{})
-	declare(t, tr, "g", "scan")
+	src := transport.Source{Group: "g.v1", Topics: []string{"scan"}, Window: 512, Ordered: true}
+	harness.Must(t, tr.Declare(t.Context(), src))
 	body := strings.Repeat("x", 1<<20)
+	var sent []string
 	for range backlog {
-		harness.Must(t, errors.Join(tr.Send(t.Context(), []*transport.Message{newMessage("scan", body)})...))
+		m := newMessage("scan", body)
+		m.Headers[transport.HeaderKey] = "k"
+		harness.Must(t, errors.Join(tr.Send(t.Context(), []*transport.Message{m})...))
+		sent = append(sent, m.ID)
 	}
 	before := liveHeapMiB()
-	delivered := make(chan struct{})
+	delivered, measured := make(chan struct{}), make(chan struct{})
 	signal := sync.OnceFunc(func() { close(delivered) })
+	var acked harness.Journal
+	deliver := func(ctx context.Context, batch []transport.Delivery) {
+		signal()
+		select {
+		case <-measured:
+		case <-ctx.Done():
+			return
+		}
+		for _, d := range batch {
+			if id := d.Message().ID; d.Ack() == nil && acked.Count(id) == 0 {
+				acked.Add(id)
+			}
+		}
+	}
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
-		src := transport.Source{Group: "g.v1", Topics: []string{"scan"}, Window: 512}
-		if err := tr.Receive(t.Context(), src, func(context.Context, []transport.Delivery) { signal() }); err != nil {
+		if err := tr.Receive(t.Context(), src, deliver); !errors.Is(err, transport.ErrUnavailable) {
+			t.Errorf("the first receiver has ended with %v", err)
+		}
+		if err := tr.Receive(t.Context(), src, deliver); err != nil {
 			t.Error(err)
 		}
 	})
@@ -55,5 +77,10 @@ func TestPulsarPrefetchesLittleOfALargeBacklog(t *testing.T) { //nolint:parallel
 	t.Logf("the heap has grown by %d MiB", peak)
 	if peak > backlog/2 {
 		t.Error("the receiver keeps most of the backlog in memory")
+	}
+	close(measured)
+	acked.Wait(t, backlog)
+	if !slices.Equal(acked.Entries(), sent) {
+		t.Error("the messages have lost their order")
 	}
 }

@@ -37,6 +37,8 @@ type shared struct {
 	producers *producers
 	audit     *audit
 	routes    sync.Map // name of a Pulsar topic to its *route
+	// messageSizes maps a group to an *atomic.Int64, with the size of a message that its prefetch allows for.
+	messageSizes sync.Map
 
 	closed context.Context //nolint:containedctx // ends the receivers
 	close  context.CancelCauseFunc

@@ -22,11 +22,6 @@ const (
 	subscribeTimeout = 3 * broker.Timeout
 	// maxFetchBytes is the size at which a fetch takes no more prefetched messages.
 	maxFetchBytes = 8 << 20
-	// The protocol limits a prefetch only by a number of messages, which is chosen for large ones. The client's
-	// EnableAutoScaledReceiverQueueSize is no help: it counts the bytes of a batch many times, and then never grows.
-	topicPrefetch        = 64 // the partitions of a topic share it
-	minPartitionPrefetch = 8
-	handoverSize         = 16 // messages between all consumers and fetch
 )
 
 // receiver is one call of Receive. It has a client of its own, so that its prefetched messages delay
@@ -36,6 +31,7 @@ type receiver struct {
 	t        *Transport
 	src      transport.Source
 	conn     *connection
+	prefetch *prefetch
 	messages chan pulsargo.ConsumerMessage
 	fail     context.CancelCauseFunc
 
@@ -45,7 +41,8 @@ type receiver struct {
 }
 
 // Receive implements transport.Transport. It returns an error when a broker drops one of its
-// consumers, which also happens when a topic moves to another broker.
+// consumers, which also happens when a topic moves to another broker. It also does if it has
+// prefetched 64 MiB, and later calls for the group then prefetch fewer messages.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	if err := t.checkSource(src); err != nil {
 		return err
@@ -53,9 +50,10 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer context.AfterFunc(t.closed, func() { fail(broker.ErrClosed) })()
+	p := t.newPrefetch(src.Group, src.Window)
 	r := &receiver{
-		t: t, src: src, conn: t.newConnection(subscribeTimeout), fail: fail,
-		messages: make(chan pulsargo.ConsumerMessage, min(max(1, src.Window/2), handoverSize)), consumers: map[string]pulsargo.Consumer{},
+		t: t, src: src, conn: t.newConnection(subscribeTimeout), prefetch: p, fail: fail,
+		messages: make(chan pulsargo.ConsumerMessage, max(1, p.queueSize(p.sized, 1)/2)), consumers: map[string]pulsargo.Consumer{},
 		acks: map[pulsargo.Consumer]*sync.WaitGroup{},
 	}
 	r.conn.dropped = func() { fail(fmt.Errorf("the broker has closed a consumer: %w", errDisconnected)) }
@@ -102,7 +100,11 @@ func (r *receiver) open(ctx context.Context) error {
 
 // subscribe adds the missing consumers.
 func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
-	prefetch := max(topicPrefetch/max(1, len(partitions)), minPartitionPrefetch)
+	arrived := func(m pulsargo.ConsumerMessage) {
+		if !r.prefetch.arrived(m, len(partitions)) {
+			r.fail(errLargeMessages)
+		}
+	}
 	return cmp.Or(concurrently(partitions, func(partition string) error {
 		r.mu.Lock()
 		known := r.consumers[partition] != nil
@@ -112,15 +114,15 @@ func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
 		}
 		options := consumerOptions(partition, escape(r.src.Group), r.src.Ordered)
 		options.MessageChannel = r.messages
-		options.ReceiverQueueSize = min(max(1, r.src.Window), prefetch)
+		options.ReceiverQueueSize = r.prefetch.queueSize(r.prefetch.sized, len(partitions))
 		// A consumer that reconnects drops a part of its queue, so later messages could pass earlier ones.
 		// It would also create a deleted subscription again, and so hide the loss.
-		lost := closeListener(func(cause error) {
+		lost := func(cause error) {
 			r.fail(fmt.Errorf("the consumer of %s has ended: %w", partition, r.conn.problem.explain(cause)))
-		})
+		}
 		options.BackOffPolicyFunc = onDisconnect(func() { lost(errDisconnected) })
 		options.MaxReconnectToBroker = new(uint(0))
-		options.Interceptors = pulsargo.ConsumerInterceptors{lost}
+		options.Interceptors = pulsargo.ConsumerInterceptors{listener{arrived: arrived, lost: lost}}
 		consumer, err := call(ctx, r.conn, func(client pulsargo.Client) (pulsargo.Consumer, error) { return client.Subscribe(options) })
 		if err != nil {
 			return fmt.Errorf("subscribe to %s: %w", partition, err)
@@ -132,18 +134,21 @@ func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
 	})...)
 }
 
-// closeListener is told when the client closes a consumer by itself.
-type closeListener func(cause error)
+// listener is told when a message reaches the client's queue, and when the client closes a consumer by itself.
+type listener struct {
+	arrived func(pulsargo.ConsumerMessage)
+	lost    func(cause error)
+}
 
-func (l closeListener) OnConsumerClose(_ pulsargo.Consumer, cause error) {
+func (l listener) OnConsumerClose(_ pulsargo.Consumer, cause error) {
 	if cause != nil {
-		l(cause)
+		l.lost(cause)
 	}
 }
 
-func (closeListener) BeforeConsume(pulsargo.ConsumerMessage)                     {}
-func (closeListener) OnAcknowledge(pulsargo.Consumer, pulsargo.MessageID)        {}
-func (closeListener) OnNegativeAcksSend(pulsargo.Consumer, []pulsargo.MessageID) {}
+func (l listener) BeforeConsume(m pulsargo.ConsumerMessage)                 { l.arrived(m) }
+func (listener) OnAcknowledge(pulsargo.Consumer, pulsargo.MessageID)        {}
+func (listener) OnNegativeAcksSend(pulsargo.Consumer, []pulsargo.MessageID) {}
 
 func (r *receiver) fetch(ctx context.Context, limit int) (batch []pulsargo.ConsumerMessage, _ error) {
 	select {
@@ -155,6 +160,9 @@ func (r *receiver) fetch(ctx context.Context, limit int) (batch []pulsargo.Consu
 		m := <-r.messages
 		batch = append(batch, m)
 		bytes += len(m.Payload())
+	}
+	for _, m := range batch {
+		r.prefetch.taken(m)
 	}
 	return batch, context.Cause(ctx) // nothing counts that came after a disconnection
 }
