@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
 	"github.com/capbus/gocap/operator"
