@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -55,7 +56,7 @@ func TestDefaultOrderIsKeptForEachPublisher(t *testing.T) {
 			}
 		}
 		conflicts.WaitFor(t, keys)
-		other := harness.Start(t, harness.MemoryBus(t, queue))
+		other := harness.StartBus(t, memstore.New(memstore.Config{}), queue, func(o *cap.Options) { o.DefaultGroupName = "another-service" })
 		for _, key := range keys {
 			harness.Must(t, other.Publish(t.Context(), cap.NoTx, "turn", turn{key, foreign}, cap.WithKey(key)))
 			seen[key].WaitFor(t, want)

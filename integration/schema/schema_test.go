@@ -86,8 +86,9 @@ func TestOverlongNamesAreRefused(t *testing.T) {
 	var j harness.Journal
 	var subs []subscribe.Subscription
 	var topics []string
-	store, q := harness.OpenSQLite(t, harness.SQLitePath(t)), memqueue.New(memqueue.Config{})
 	start := func(prefix string, subs ...subscribe.Subscription) error {
+		// Each start has its own tables, because a subscription outlasts its bus.
+		store, q := harness.OpenSQLite(t, harness.SQLitePath(t)), memqueue.New(memqueue.Config{})
 		bus, err := cap.New(harness.Options(store, q, harness.WithSubscriptions(subs...), func(o *cap.Options) { o.TopicNamePrefix, o.GroupNamePrefix = prefix, prefix }))
 		if err == nil {
 			err = bus.Start(t.Context())
@@ -122,6 +123,7 @@ func TestOverlongNamesAreRefused(t *testing.T) {
 			}
 		}
 	}
+	store, q := harness.OpenSQLite(t, harness.SQLitePath(t)), memqueue.New(memqueue.Config{})
 	bus := harness.StartBus(t, store, q, harness.WithSubscriptions(subs...))
 	harness.Must(t, store.DB().Transaction(func(tx *gorm.DB) error {
 		for _, long := range []string{strings.Repeat("t", 256), strings.Repeat("世", 86), strings.Repeat("t", 1000)} {

@@ -96,9 +96,13 @@ func (s *side) backlog(ctx context.Context, src transport.Source) (int, error) {
 }
 
 // grouped is the part of memqueue that tells a bus whether its messages are meant for other processes.
-type grouped = interface{ HasGroups() bool }
+// It must be identical to the type for which package localqueue asks.
+type grouped = interface {
+	HasGroups() bool
+	GroupsOf(topic string) []string
+}
 
-// As provides a transport.Validator, whose method has the same name as Validate, and the HasGroups of SendTo.
+// As provides a transport.Validator, whose method has the same name as Validate, and the groups of SendTo.
 func (t *Transport) As(target any) (ok bool) {
 	switch target := target.(type) {
 	case *transport.Validator:
