@@ -28,7 +28,7 @@ func TestSubscriptionWithoutAnInstanceIsRemoved(t *testing.T) {
 			harness.Stop(t, worker)
 
 			s.publish("placed", "1")
-			s.waitExactly(&handled, "1")
+			handled.Wait(t, 1) // the row for mail waits, so the service does not become idle
 			s.run(0, "stats --subscriptions").has("g mail 1 0", "gocap unsubscribe g mail")
 			s.run(cli.ExitNotFound, "unsubscribe g male --yes").has(`"mail"`)
 			s.run(cli.ExitNotConfirmed, "unsubscribe g mail").has("This will give up 1 message.")
