@@ -146,7 +146,7 @@ func TestSearchNeedsNoAccessToSagas(t *testing.T) {
 	exec := func(statement string) { harness.Must(t, admin.sql().Exec(statement).Error) }
 	exec("CREATE ROLE " + name + " LOGIN PASSWORD 'pw'")
 	t.Cleanup(func() { exec("DROP OWNED BY " + name); exec("DROP ROLE " + name) })
-	exec("GRANT SELECT ON cap_published, cap_received, cap_instances TO " + name)
+	exec("GRANT SELECT ON cap_published, cap_received, cap_instances, cap_bus_metadata TO " + name)
 	address, err := url.Parse(admin.dsn)
 	harness.Must(t, err)
 	address.User = url.UserPassword(name, "pw")
