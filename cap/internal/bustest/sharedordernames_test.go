@@ -72,7 +72,13 @@ func TestOldMessagesFollowTheirHandlerIntoAnOrder(t *testing.T) {
 		s.deliver("", "deleted 1")
 		pass(time.Minute)
 		s.wantCalls(&j, "created 1", "deleted 1")
-		_, err := s.operator.Retry(s.Context(), operator.Received, failed.ID)
+		res, err := s.operator.Retry(s.Context(), operator.Received, failed.ID)
+		s.must(err)
+		if res.Overtaken != 1 {
+			s.Errorf("the retry after a later message of the order has the result %+v, want one overtaken message", res)
+		}
+		chosen := operator.Filter{Box: operator.Received, IDs: []string{failed.ID}}
+		_, err = s.operator.RetryMatching(s.Context(), chosen, operator.Bulk{ConfirmOvertaken: true})
 		s.must(err)
 		pass(10 * time.Minute)
 		s.wantCalls(&j, "deleted 0")
