@@ -34,7 +34,6 @@ func TestASubscriptionIsPausedAndResumed(t *testing.T) {
 func TestSubscriptionWithoutAnInstanceIsShownAndRemoved(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
-
 		opts := s.bus.Options()
 		opts.Registry = &subscribe.Registry{}
 		opts.Subscriptions = append(slices.Clip(opts.Subscriptions), subscribe.To("order.*", func(context.Context, order) error { return nil }, subscribe.Group("mail")))

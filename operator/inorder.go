@@ -58,7 +58,7 @@ func (c *change) requeueInOrder(ctx context.Context, f Filter, check *orderCheck
 	slices.SortFunc(rows, func(a, b *storage.Row) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) })
 	parts := slices.Collect(slices.Chunk(rows, storage.MaxPage))
 	batch, err := check.reserve(ctx, f, parts)
-	defer batch.Close(ctx)
+	defer batch.Close(ctx) //nolint:staticcheck // a failed reserve may have blocked some keys
 	if err != nil {
 		return nil, err
 	}

@@ -162,7 +162,7 @@ func TestARetryThatHasLostItsReservationRequeuesNothing(t *testing.T) {
 	op := h.through(faultstore.Hooks{EndReservation: func(ctx context.Context, r storage.Reservation, requeue []storage.ID) ([]storage.ID, error) {
 		_, err := h.store.EndReservation(ctx, r, nil)
 		must(t, err)
-		h.arrive("k")
+		h.arrive("k") //nolint:contextcheck // the message arrives outside of the operator's call
 		return h.store.EndReservation(ctx, r, requeue)
 	}})
 	r, err := op.Retry(t.Context(), h.box, failed.String())
@@ -193,7 +193,7 @@ func TestAHeldMessageThatIsGivenUpDuringItsRetryStaysFailed(t *testing.T) {
 		held := h.add("k", storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(false)})
 		op := h.through(faultstore.Hooks{Change: func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
 			want(t, "give up", 1, 0)(h.GiveUp(ctx, h.box, held.String()))
-			h.arrive("k")
+			h.arrive("k") //nolint:contextcheck // the message arrives outside of the operator's call
 			return h.store.Change(ctx, a, f)
 		}})
 		want(t, "retry", 0, 1)(op.Retry(t.Context(), h.box, held.String()))

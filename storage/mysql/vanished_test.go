@@ -86,6 +86,7 @@ func TestVanishedPublisherKeepsNoIDLocked(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t) // the server must wait for its limit
 	eachPool(t, func(t *testing.T, openStore func(string) *gormstore.Store) {
+		t.Helper()
 		direct := dsn(t, newDatabase(t, ""), timeouts(t)...)
 		healthy := open(t, direct)
 		must(t, healthy.Migrate(t.Context()))

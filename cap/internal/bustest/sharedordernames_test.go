@@ -77,7 +77,7 @@ func TestOldMessagesFollowTheirHandlerIntoAnOrder(t *testing.T) {
 		if res.Overtaken != 1 {
 			s.Errorf("the retry after a later message of the order has the result %+v, want one overtaken message", res)
 		}
-		chosen := operator.Filter{Box: operator.Received, IDs: []string{failed.ID}}
+		chosen := operator.Filter{Box: operator.Received, MessageID: failed.MessageID}
 		_, err = s.operator.RetryMatching(s.Context(), chosen, operator.Bulk{ConfirmOvertaken: true})
 		s.must(err)
 		pass(10 * time.Minute)

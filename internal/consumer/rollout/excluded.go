@@ -42,7 +42,7 @@ func (g *Group) clearAway(ctx context.Context, r *engine.Row) bool {
 	case g.defined().movesElsewhere(r.Subscriber, r.Topic):
 		return false
 	case r.Key != "" && g.ro.routeOf(r.Record).SharesOrder(): // if its handler returns, later messages will have overtaken it
-		g.ro.EndUnserved(r)
+		g.ro.EndUnserved(r) //nolint:contextcheck // it logs with the context of the row's lease
 	default:
 		return g.setAside(ctx, r)
 	}

@@ -69,7 +69,7 @@ func (ro *Rollout) admitOrReassign(ctx context.Context, lease *engine.Lease, rec
 			g.host.Share(ctx, lease, []storage.ID{rec.ID})
 			ro.cfg.Executor.InFlight.Leave(rec.ID)
 		default:
-			ro.EndUnserved(&engine.Row{Record: rec, Lease: lease})
+			ro.EndUnserved(&engine.Row{Record: rec, Lease: lease}) //nolint:contextcheck // it logs with the context of the lease
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (gs Groups) Of(name string) *Group {
 	return undefined
 }
 
-var undefined = &Group{}
+var undefined = &Group{} //nolint:gochecknoglobals // read-only, and the same for every lookup
 
 // Catalog is an instance's copy of the definitions of its version. It is safe for concurrent use.
 type Catalog struct {
