@@ -248,7 +248,8 @@ func TestPoisonMessageInTheInboxFailsNoMessageInTheOutbox(t *testing.T) {
 			testrig.Pause(10 * time.Millisecond)
 			kill()
 		}
-		r.Again(t, opts).Started(t)
+		// AllowUnroutable applies only on a queue that has a subscriber.
+		r.Again(t, opts, subscribe.To("other", func(context.Context, string) error { return nil }, subscribe.Group("other"))).Started(t)
 		if testrig.Elapse(time.Minute); r.Row(t, storage.Outbox).Status != storage.Succeeded {
 			t.Errorf("the message was not sent: %s", r.Row(t, storage.Outbox).LastError)
 		}
