@@ -55,8 +55,8 @@ func TestMigrations(t *testing.T) {
 		s.run(0, "migrate status").has("2 lock applied")
 
 		harness.Must(t, store.MigrateDown(t.Context(), 4)) // an earlier release's tables
-		s.run(0, "stats")
-		s.run(0, "doctor").has("migration 5, metadata, is pending")
+		s.run(cli.ExitFailure, "stats").has("apply the migrations")
+		s.run(cli.ExitProblems, "doctor").has("migration 5, metadata, is pending")
 		s.run(cli.ExitFailure, "pause --force g")
 		s.run(0, "migrate up").has("metadata applied")
 
