@@ -192,7 +192,7 @@ func TestPublishedFiguresMatchTheResults(t *testing.T) {
 	if err := json.Unmarshal(read("bench/results.json"), &figures.results); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"README.md", "README.zh-CN.md", "docs/benchmarks.md"} {
+	for _, name := range []string{"README.md", "README.zh-CN.md", "docs/internals/benchmarks.md"} {
 		page := string(read(name))
 		lines := figureLines(page)
 		if len(lines) == 0 {
