@@ -84,7 +84,7 @@ func (r *Reporter) countMissed(g *groupdef.Group, running []groupdef.Subscriptio
 func (r *Reporter) followInstances(ctx context.Context, group string, stored *groupdef.Group, peers []operator.Instance, missed map[topicOf]int) error {
 	isGone := func(s *groupdef.Subscription, h groupdef.Handler) bool {
 		syncs := missed[topicOf{operator.SubscriptionID{Group: group, Subscriber: s.Name}, h.Topic}]
-		inOrder := h.Name != s.Name || s.Order == groupdef.Sequential
+		inOrder := s.SharesOrder() || s.Order == groupdef.Sequential
 		return r.reconciling.unsteady == 0 && (syncs > patientSyncs || syncs > 0 && !inOrder)
 	}
 	follow := func(g *groupdef.Group, peers []operator.Instance) {
