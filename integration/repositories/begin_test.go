@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -61,7 +62,7 @@ func TestDeadConnectionAtBeginCostsNoAttempt(t *testing.T) {
 				return nil
 			},
 		}
-		if s.kind != "tapped pgx" { // pgxstore sends no BEGIN for a rollback, and a success together with COMMIT
+		if !strings.HasPrefix(s.kind, "tapped pgx") { // pgxstore sends no BEGIN for a rollback, and a success together with COMMIT
 			s.warm()
 			handlers["no statement"] = func(context.Context) error { return nil }
 			handlers["failure before a statement"] = func(context.Context) error { return errPlanned }
@@ -69,7 +70,7 @@ func TestDeadConnectionAtBeginCostsNoAttempt(t *testing.T) {
 		for name, f := range handlers {
 			s.wantNoAttempt(name, func(c *tappedConn) { _ = c.Close() }, f)
 		}
-	}, "tapped cache_statement", "tapped pgx")
+	}, "tapped cache_statement", "tapped pgx", "tapped pgx unpipelined")
 }
 
 // hidingStore wraps its transactions, and so hides their optional interfaces.

@@ -22,14 +22,15 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// This file tests the statements that postgres.Open sends together with the next one.
+// This file tests the statements that postgres.Open and pgxstore send together with the next one.
 
 func postgresKinds() []string {
 	if !testenv.IsFull() {
-		return []string{"postgres"}
+		return []string{"postgres", "tapped pgx"}
 	}
 	return []string{
 		"postgres", "tapped prepared", "tapped describe_exec", "pgx", "own pq",
+		"tapped pgx", "tapped pgx pgbouncer", "tapped pgx pgpool",
 		"tapped exec pgbouncer", "tapped exec pgbouncer pipelined", "tapped simple_protocol pgbouncer pipelined",
 		"tapped cache_statement pgpool", "tapped exec pgpool", "tapped simple_protocol pgpool",
 	}

@@ -25,7 +25,7 @@ func proxiedKinds() []string {
 	}
 	return append(kinds,
 		"tapped prepared pgpool", "tapped cache_describe pgpool", "tapped describe_exec pgpool", "tapped simple_protocol pgpool",
-		"tapped pgx pgpool", "tapped exec pgpool unpipelined", "tapped exec pgbouncer", "tapped simple_protocol pgbouncer pipelined")
+		"tapped pgx pgpool", "tapped pgx pgpool unpipelined", "tapped exec pgpool unpipelined", "tapped exec pgbouncer", "tapped simple_protocol pgbouncer pipelined")
 }
 
 // read checks that a query gets its own result.

@@ -206,7 +206,7 @@ func (s *site) observe(seed int) []string {
 // GOCAP_REPOSITORY_SEEDS changes the number of programs.
 func TestPipeliningChangesNoResultErrorOrStatement(t *testing.T) {
 	t.Parallel()
-	modes := []string{"cache_statement"}
+	modes := []string{"cache_statement", "pgx"}
 	seeds := int64(22)
 	if testenv.IsFull() {
 		modes = append(modes, "prepared", "cache_describe", "describe_exec", "exec", "simple_protocol")

@@ -60,7 +60,10 @@ func openTapped(t *testing.T, kind string, tap *wiretap, changes ...func(*postgr
 	}
 	switch mode := words[1]; mode {
 	case "pgx":
-		return openTappedPgx(t, dsn, tap)
+		if slices.Contains(words, "pgbouncer") { // it loses prepared statements
+			dsn = harness.WithSetting(t, dsn, "default_query_exec_mode", "cache_describe")
+		}
+		return openTappedPgx(t, dsn, tap, cfg.Pipelining)
 	case "prepared":
 		cfg.GORM.PrepareStmt = true
 	default:
@@ -93,11 +96,18 @@ func newTappedDSN(t *testing.T, options []string) string {
 	return dsn
 }
 
-func openTappedPgx(t *testing.T, dsn string, tap *wiretap) *gormstore.Store {
+func openTappedPgx(t *testing.T, dsn string, tap *wiretap, pipelining postgres.Pipelining) *gormstore.Store {
 	t.Helper()
 	cfg, err := pgxpool.ParseConfig(dsn)
 	harness.Must(t, err)
-	cfg.ConnConfig.AfterNetConnect = tap.wrap
+	cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+		c.AfterNetConnect = tap.wrap
+		c.OnNotice = tap.newLogReader()
+		return nil
+	}
+	if pipelining != postgres.PipeliningOff {
+		pgxstore.Configure(cfg)
+	}
 	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 	harness.Must(t, err)
 	t.Cleanup(pool.Close)

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/capbus/gocap/internal/sqltx/driver/pgahead"
 	"github.com/capbus/gocap/internal/sqltx/driver/pgpool"
 	"github.com/capbus/gocap/storage/pgxtx"
 )
@@ -19,6 +20,7 @@ import (
 //   - A ping may take 1 s and connecting 5 s, so that a silently dropped connection delays no call for long.
 //   - The pool connects only to a server that accepts writes, as with target_session_attrs=read-write.
 //   - TCP keepalives make a server that is reached directly release the locks of a vanished client after 30 s.
+//   - On such a server, the savepoint of a repository's transaction is sent together with its first statement.
 func Configure(cfg *pgxpool.Config) {
 	conn := cfg.ConnConfig
 	if _, traced := conn.Tracer.(pgxtx.Tracer); !traced {
@@ -29,12 +31,13 @@ func Configure(cfg *pgxpool.Config) {
 	if conn.ValidateConnect == nil {
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
-	setKeepalives := pgpool.Keepalives(conn.RuntimeParams)
+	setUp := pgpool.SetUpSession(conn.RuntimeParams)
 	next := conn.AfterConnect
 	conn.AfterConnect = func(ctx context.Context, c *pgconn.PgConn) error {
-		if err := setKeepalives(ctx, c); err != nil || next == nil {
+		if err := setUp(ctx, c); err != nil || next == nil {
 			return err
 		}
 		return next(ctx, c)
 	}
+	cfg.BeforeConnect = pgahead.BeforeConnect(pgahead.Direct, cfg.BeforeConnect)
 }

@@ -10,6 +10,7 @@ import (
 	sqldriver "database/sql/driver"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
@@ -147,6 +148,11 @@ func statementError(err error) error {
 func (c conn) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	if err := c.inTx(ctx); err != nil {
 		return nil, err
+	}
+	if mark := ahead.Of(ctx, query); mark != nil {
+		if err := c.beforeSavepoint(ctx, mark); err != nil {
+			return nil, err
+		}
 	}
 	tag, err := c.tx.Exec(ctx, query, args...)
 	if err != nil {

@@ -21,7 +21,7 @@ type sharedTx struct{ scope txsession.Scope }
 func (t *sharedTx) real() conn { return t.scope.Conn.(interface{ base() conn }).base() }
 
 func (t *sharedTx) run(ctx context.Context, f func(context.Context, pgx.Tx, *txsession.Session) error, queries ...string) error {
-	return t.scope.Run(ctx, func(ctx context.Context, s *txsession.Session) error {
+	return t.scope.Run(withImmediateSavepoints(ctx), func(ctx context.Context, s *txsession.Session) error {
 		if err := t.real().inTx(ctx); err != nil {
 			return err
 		}

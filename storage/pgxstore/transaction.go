@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 	"github.com/capbus/gocap/storage"
@@ -71,9 +72,10 @@ type transaction struct {
 	raw     *pgx.Conn
 	release func(sound bool) // returns pooled
 
-	lateBegin bool   // BEGIN waits for the first statement
-	inner     pgx.Tx // nil until BEGIN is sent
-	exposed   bool   // the application has a value that refers to inner
+	lateBegin bool             // BEGIN waits for the first statement
+	beginMark *ahead.Statement // nil unless BEGIN may also wait behind a savepoint
+	inner     pgx.Tx           // nil until BEGIN is sent
+	exposed   bool             // the application has a value that refers to inner
 	last      *deferred
 }
 
@@ -94,7 +96,7 @@ func (d *driver) Begin(ctx context.Context, level sql.IsolationLevel) (nativetx.
 	if err != nil {
 		return nil, err
 	}
-	t := &transaction{ctx: ctx, options: options, raw: pooled.Conn(), release: release}
+	t := &transaction{ctx: ctx, options: options, raw: pooled.Conn(), release: release, beginMark: ahead.TakeBegin(ctx)}
 	t.conn = conn{d: d, tx: (*handlerTx)(t), own: t, end: t}
 	t.pooled.Store(pooled)
 	t.unwatch = context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, t.disconnect) })

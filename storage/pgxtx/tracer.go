@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/capbus/gocap/internal/sqltx/driver/pgahead"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/txend"
 )
@@ -40,16 +41,19 @@ type Tracer struct {
 
 // TraceQueryStart implements pgx.QueryTracer.
 func (t Tracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	mark := pgahead.TakeMark(ctx, data.SQL)
 	before(conn, data.SQL)
 	txend.Offer(ctx, func() storage.EndNotifier { return endOf(conn) })
 	if t.Next != nil {
 		ctx = t.Next.TraceQueryStart(ctx, conn, data)
 	}
+	pgahead.QueryStart(conn, data.SQL, mark)
 	return ctx
 }
 
 // TraceQueryEnd implements pgx.QueryTracer.
 func (t Tracer) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryEndData) {
+	pgahead.QueryEnd(conn)
 	if t.Next != nil {
 		t.Next.TraceQueryEnd(ctx, conn, data)
 	}
@@ -100,6 +104,7 @@ func (t Tracer) TraceCopyFromEnd(ctx context.Context, conn *pgx.Conn, data pgx.T
 
 // TracePrepareStart implements pgx.PrepareTracer.
 func (t Tracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data pgx.TracePrepareStartData) context.Context {
+	pgahead.PrepareStart(conn)
 	if next, ok := t.Next.(pgx.PrepareTracer); ok {
 		ctx = next.TracePrepareStart(ctx, conn, data)
 	}
@@ -112,4 +117,5 @@ func (t Tracer) TracePrepareEnd(ctx context.Context, conn *pgx.Conn, data pgx.Tr
 		next.TracePrepareEnd(ctx, conn, data)
 	}
 	after(conn, pgconn.CommandTag{}, data.Err)
+	pgahead.PrepareEnd(conn)
 }

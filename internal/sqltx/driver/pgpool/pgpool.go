@@ -8,7 +8,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -174,31 +173,25 @@ func missing(given map[string]string) string {
 	return strings.Join(all, "")
 }
 
-// begin sets what the DSN does not. It is not part of the start-up message, in which
-// PgBouncer refuses what it does not know; what the server refuses stays as it is. The
-// number of the session reveals a pooler, which gives the client one of its own.
+// begin prepares a new connection.
 func (c *Connector) begin(ctx context.Context, conn *pgx.Conn) error {
 	markTaken(conn)
 	conn.PgConn().CustomData()[openedAt] = ctx.Value(opening{})
 	if c.zone != nil {
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: &pgtype.TimestampCodec{ScanLocation: c.zone}})
 	}
-	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
-	defer cancel()
-	results, err := conn.PgConn().Exec(ctx, c.set+"SELECT pg_backend_pid()").ReadAll()
-	if refused := (*pgconn.PgError)(nil); err != nil && !errors.As(err, &refused) {
+	if err := setUp(ctx, conn.PgConn(), c.set); err != nil {
 		return err
 	}
-	if err == nil && numberIn(results) == strconv.FormatUint(uint64(conn.PgConn().PID()), 10) {
+	if IsDirect(conn) {
 		c.found.Store(true)
-		conn.PgConn().CustomData()[direct] = true
 	} else {
 		c.pooled.Store(true)
 	}
 	return nil
 }
 
-// IsDirect reports whether a connection of a Connector is known to have no pooler.
+// IsDirect reports whether a connection of a Connector or of SetUpSession is known to have no pooler.
 func IsDirect(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[direct] != nil }
 
 // numberIn is the only value of the last answer.
