@@ -56,7 +56,7 @@ func (o *Operator) addBlockedKeys(ctx context.Context, box Box, all *BlockedKeys
 	}
 	l, err := o.store.List(ctx, heads, storage.Page{Limit: MaxBlockedKeys, Oldest: true})
 	for _, row := range l.Rows {
-		if !row.Final && !row.Reserved() {
+		if !row.Final {
 			all.Keys = append(all.Keys, BlockedKey{Blocker: o.messageOf(box, row), Waiting: Amount{waiting[row.ID], found.Partial}, Reason: waitKindOf(box, row)})
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -85,8 +86,30 @@ func (k *orderCheck) destinationOf(row *storage.Row) (d destination) {
 	if len(own) == 0 && len(orders) > 0 {
 		return destination{handlers: orders, unguarded: inSharedOrder}
 	}
+	if len(own) == 0 {
+		own = k.definedHandlers(row)
+	}
 	d.handlers = slices.DeleteFunc(own, func(s Subscription) bool { return !s.hasOrder() })
 	return d
+}
+
+// definedHandlers returns the handlers of a row as its group has stored them, for a service that is stopped.
+func (k *orderCheck) definedHandlers(row *storage.Row) (handlers []Subscription) {
+	for _, g := range k.defined {
+		s := g.Subscription(row.Subscriber)
+		if s == nil || g.Version != row.Version || g.Name != row.Group {
+			continue
+		}
+		for _, h := range s.Handlers {
+			if transport.Match(h.Topic, row.Topic) {
+				handlers = append(handlers, Subscription{
+					Topic: h.Topic, Ordered: s.Order == groupdef.ByKey || s.Order == groupdef.Sequential,
+					DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
+				})
+			}
+		}
+	}
+	return handlers
 }
 
 func (s Subscription) hasOrder() bool { return s.Ordered || s.DefaultOrder }

@@ -34,6 +34,8 @@ type extent struct {
 	// recounted has their seq, in order, if a recount has found the same rows. It is not part of the text.
 	recounted []int64
 	attempted attemptedSet
+	// fillsAttempted is set for the dry run that does, which takes a waiting row whenever it was attempted.
+	fillsAttempted bool
 }
 
 // setExtent decides where a bulk change ends, and returns the seq after which it begins. Without Bulk.Through,
@@ -61,7 +63,7 @@ func (c *change) setExtent(ctx context.Context, f Filter, b Bulk) (after int64, 
 		c.counted.countedAt = timeOfReading(l.Rows[0]).Add(clockTick).Truncate(time.Microsecond)
 		backoff.Sleep(ctx, 2*clockTick)
 	}
-	c.extent = extent{seq: l.Rows[0].Position.Seq, countedAt: c.counted.countedAt}
+	c.extent = extent{seq: l.Rows[0].Position.Seq, countedAt: c.counted.countedAt, fillsAttempted: b.DryRun && c.withdraws()}
 	return resumed.seq, nil
 }
 
@@ -112,7 +114,7 @@ func isWaiting(row *storage.Row) bool { return !row.Final && !row.Held() }
 
 // hasChanged reports whether a row has been updated since the dry run began, other than by attempts that do not matter.
 func (e *extent) hasChanged(row *storage.Row) bool {
-	stillWaits := isWaiting(row) && e.attempted.has(row.Position.Seq)
+	stillWaits := isWaiting(row) && (e.fillsAttempted || e.attempted.has(row.Position.Seq))
 	return !e.countedAt.IsZero() && !row.UpdatedAt.Before(e.countedAt) && !stillWaits
 }
 

@@ -115,7 +115,7 @@ func (c *change) requeueNamed(ctx context.Context, f Filter) (left []storage.ID,
 	if err != nil {
 		return nil, err
 	}
-	check, err := c.checkOrder(ctx, f.Box, l.Rows)
+	check, err := c.checkOrder(ctx, f.Box, l.Rows, c.checkpoint)
 	if err != nil {
 		return nil, err
 	}

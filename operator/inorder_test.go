@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/internal/metadata/reservation"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
@@ -124,6 +125,100 @@ func TestAMessageThatArrivesDuringARetryIsNeverOverwritten(t *testing.T) {
 	})
 }
 
+// An instance keeps trying to store a success after it has lost its lease, or has reported a pause.
+func TestASuccessThatIsStoredLateIsNeverOverwritten(t *testing.T) {
+	t.Parallel()
+	for name, idle := range map[string]func(*history){
+		"the lease has ended": (*history).stop,
+		"the group is paused": func(h *history) {
+			want(h.T, "pause", 1, 0)(h.Pause(h.Context(), "shop", operator.PauseOptions{Force: true}))
+			prices := []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price"}}
+			h.report(operator.Instance{Paused: []string{"shop"}, Subscriptions: prices, ReportedAt: time.Now()})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			atEachCall(t, func(h *history, failed storage.ID, _ func()) (func() error, func(operator.Result, error)) {
+				later := success()
+				later.ID = h.add("k", storage.Outcome{})
+				h.add("k", storage.Outcome{})
+				idle(h)
+				store := func() error {
+					_, err := h.owner.Settle(h.Context(), later)
+					return err
+				}
+				return store, func(r operator.Result, err error) {
+					must(h.T, err)
+					if h.row(later.ID).Final && !h.row(failed).Final || r.Done+r.Overtaken != 1 {
+						h.Errorf("the later message is %v, and the result %+v", h.row(later.ID).State(), r)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestARetryFollowsTheOrderOfAServiceThatIsStopped(t *testing.T) {
+	t.Parallel()
+	for name, former := range map[string]string{"Ordered is added": wire.ScopedKey("k", "publisher", ""), "Ordered replaces Unordered": ""} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := newHistory(t, operator.Received)
+			h.headers = map[string]string{transport.HeaderKey: "k", wire.HeaderPublisher: "publisher"}
+			_, err := groupdef.Update(t.Context(), h.store, "v1", "shop", func(g *groupdef.Group) error {
+				g.Add(groupdef.Subscription{Name: "prices", Handlers: []groupdef.Handler{{Name: "prices", Topic: "price"}}, Order: groupdef.ByKey})
+				return nil
+			})
+			must(t, err)
+			first := h.add(former, failure())
+			h.arrive("k")
+			second := h.add(former, failure())
+			want(t, "retry", 1, 1)(h.RetryMatching(t.Context(), operator.Filter{Box: h.box}, operator.Bulk{}))
+			if !h.row(first).Final || h.row(second).Final || h.row(h.arrive("k")).Final {
+				t.Error("the overtaken message is requeued, or a new one does not wait for the other")
+			}
+		})
+	}
+}
+
+func TestALongSearchKeepsItsAuditEntryCurrent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := newHistory(t, operator.Received)
+		failed := h.add("k", failure())
+		for range 5 {
+			h.add("k", failure())
+		}
+		op := h.through(faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			if len(p.OrderingKeys) == 0 {
+				return h.store.List(ctx, f, p)
+			}
+			entries, err := h.Audit(ctx, "", 1)
+			must(t, err)
+			if age := time.Since(entries[0].UpdatedAt); age > time.Second {
+				t.Errorf("the entry is %v old", age)
+			}
+			time.Sleep(20 * time.Second)
+			p.Limit = 1
+			return h.store.List(ctx, f, p)
+		}})
+		want(t, "retry", 1, 0)(op.Retry(t.Context(), h.box, failed.String()))
+	})
+}
+
+func TestAKeyThatACrashedRetryBlocksIsListed(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t, operator.Received)
+	failed := h.add("k", failure())
+	r := storage.Reservation{Box: h.box, Mark: storage.NewMark(), Rows: []storage.ReservedRow{{ID: failed, Key: "k"}}}
+	must(t, h.store.Reserve(t.Context(), r, storage.Filter{}))
+	h.arrive("k")
+	blocked, err := h.BlockedKeys(t.Context())
+	if err != nil || len(blocked.Keys) != 1 || blocked.Keys[0].Reason != operator.WaitHeld {
+		t.Errorf("got %+v, %v", blocked, err)
+	}
+}
+
 func TestAnInterruptedRetryLeavesNoKeyBlocked(t *testing.T) {
 	t.Parallel()
 	for name, crashes := range map[string]bool{"cancelled": false, "crashed": true} {
@@ -169,6 +264,23 @@ func TestARetryThatHasLostItsReservationRequeuesNothing(t *testing.T) {
 	if err != nil || r.Done != 0 || r.Refused != 1 || !h.row(failed).Final {
 		t.Errorf("got %+v, %v", r, err)
 	}
+}
+
+func TestAnEditThatHasLostItsReservationChangesNothing(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t, operator.Received)
+	failed := h.add("k", failure())
+	op := h.through(faultstore.Hooks{Before: func(ctx context.Context, c faultstore.Call) error {
+		if c.Method != "Edit" {
+			return nil
+		}
+		mark := h.row(failed).Position.DueAt //nolint:contextcheck // it is outside of the operator's call
+		rows := []storage.ReservedRow{{ID: failed, ExpiresAt: time.Now().Add(time.Hour)}}
+		_, err := h.store.EndReservation(ctx, storage.Reservation{Box: h.box, Mark: mark, Rows: rows}, nil)
+		h.arrive("k") //nolint:contextcheck // likewise
+		return err
+	}})
+	want(t, "edit", 0, 1)(kindsOfRetry()["edited"](t.Context(), op, h.box, failed.String()))
 }
 
 func TestALongRetryKeepsItsReservationAgainstOtherOperators(t *testing.T) {

@@ -70,6 +70,12 @@ func (h *history) report(in operator.Instance) {
 	must(h.T, metadata.Open[operator.Instance](h.store, metadata.Instances).Put(h.Context(), "one", in, 0))
 }
 
+// stop ends all leases.
+func (h *history) stop() {
+	h.Helper()
+	must(h.T, errors.Join(h.owner.Leave(h.Context()), h.member.Leave(h.Context())))
+}
+
 func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 	t.Parallel()
 	const week = 7 * 24 * time.Hour
@@ -91,6 +97,15 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 			h.report(in)
 		}
 	}
+	unowned := func(h *history) {
+		_, err := h.store.Change(h.Context(), storage.Disown, operator.Filter{Box: h.box, IDs: []storage.ID{h.add("k", due)}})
+		must(h.T, err)
+		h.stop()
+	}
+	stopped := func(h *history) {
+		h.add("k", due)
+		h.stop()
+	}
 	for name, c := range map[string]struct {
 		only      operator.Box
 		then      func(*history)
@@ -104,9 +119,12 @@ func TestWhichFailedMessagesAreOvertaken(t *testing.T) {
 			h.add("k", storage.Outcome{Kind: storage.Retry, After: time.Minute})
 			h.add("k", due)
 		}},
-		"a later one has no instance": {then: func(h *history) {
+		"a later one has no instance":                                {only: operator.Received, then: stopped},
+		"a later one may have been sent by the instance that had it": {only: operator.Published, then: stopped, overtaken: true},
+		"a later one has never had an instance":                      {then: unowned},
+		"only the last one has never had an instance": {only: operator.Published, overtaken: true, then: func(h *history) {
 			h.add("k", due)
-			must(h.T, errors.Join(h.owner.Leave(h.Context()), h.member.Leave(h.Context())))
+			unowned(h)
 		}},
 		"a later one is paused": {only: operator.Received, then: paused(operator.Instance{Paused: []string{"shop"}})},
 		"a later one runs despite a pause": {only: operator.Received, overtaken: true, then: paused(operator.Instance{
@@ -237,6 +255,18 @@ func TestAHeldMessageIsNotOvertakenByThoseBehindIt(t *testing.T) {
 		time.Sleep(29 * 24 * time.Hour)
 		want(t, "retry", 1, 0)(h.Retry(t.Context(), h.box, held.String()))
 	})
+}
+
+func TestAHeldMessageDoesNotHoldItsKeyInAnotherVersion(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t, operator.Received)
+	held := h.add("k", storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(false)})
+	ordered := []operator.Subscription{{Group: "shop", Name: "prices", Topic: "price", Ordered: true}}
+	h.report(operator.Instance{Version: "v2", AlsoVersions: []string{"v1"}, Subscriptions: ordered})
+	if r, err := h.Retry(t.Context(), h.box, held.String()); err != nil || r.Overtaken != 1 {
+		t.Errorf("got %+v, %v", r, err)
+	}
+	want(t, "confirmed retry", 1, 0)(h.RetryMatching(t.Context(), operator.Filter{Box: h.box}, operator.Bulk{ConfirmOvertaken: true}))
 }
 
 func TestABulkRetryDoesNotOvertakeItself(t *testing.T) {

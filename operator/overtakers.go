@@ -25,18 +25,23 @@ func keyQueueOf(row *storage.Row) keyQueue { return keyQueue{row.Version, row.Su
 // overtakerSearch reads the rows of a group that follow some failed ones. It covers the whole group, because
 // a subscription may have had another name meanwhile, and compares keys without their scope, which changes with its order.
 type overtakerSearch struct {
-	releases releases
-	stopped  standstill
-	open     map[string][]*candidate // by wire.ComparableKey
-	hashed   bool                    // a storage cannot select the rows of some key
+	releases   releases
+	stopped    standstill
+	reserved   bool // the failed rows are, so the result must last
+	checkpoint func()
+	open       map[string][]*candidate // by wire.ComparableKey
+	hashed     bool                    // a storage cannot select the rows of some key
 	// waits says of the first unfinished row that was read in each queue whether it waits. Neither it nor those
 	// behind it can then start without another poll.
 	waits    map[keyQueue]bool
 	refusals map[storage.ID]error
 }
 
-func newOvertakerSearch(failed []*candidate, r releases, stopped standstill, refusals map[storage.ID]error) *overtakerSearch {
-	s := &overtakerSearch{releases: r, stopped: stopped, open: map[string][]*candidate{}, waits: map[keyQueue]bool{}, refusals: refusals}
+func (k *orderCheck) newSearch(group string, failed []*candidate, stopped standstill) *overtakerSearch {
+	s := &overtakerSearch{
+		releases: k.releases[group], stopped: stopped, reserved: k.reserved, checkpoint: k.checkpoint,
+		open: map[string][]*candidate{}, waits: map[keyQueue]bool{}, refusals: k.refusals,
+	}
 	for _, c := range failed {
 		key, hashed := wire.ComparableKey(c.key)
 		s.open[key] = append(s.open[key], c)
@@ -58,6 +63,7 @@ func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Fil
 		if len(s.open) <= storage.MaxPage && !s.hashed {
 			p.OrderingKeys = slices.Collect(maps.Keys(s.open))
 		}
+		s.checkpoint()
 		l, err := store.List(ctx, f, p)
 		if err != nil {
 			return err
@@ -67,7 +73,14 @@ func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Fil
 		} else {
 			budget -= fullPagesPerScan
 		}
-		s.examinePage(slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > last }))
+		rows := slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > last })
+		switch finished, err := s.disownStopped(ctx, store, f.Box, rows); {
+		case err != nil:
+			return err
+		case finished:
+			continue // the page is out of date
+		}
+		s.examinePage(rows)
 		if l.Next == 0 || l.Next >= last {
 			return nil
 		}
@@ -75,6 +88,30 @@ func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Fil
 	}
 	return nil
 }
+
+// disownStopped takes the due rows that are said to stand still from their owners, who may have handled them and not yet
+// stored that. Such a row then runs again after the retried one. It reports whether some have finished since they were read.
+func (s *overtakerSearch) disownStopped(ctx context.Context, store storage.Operator, box Box, rows []*storage.Row) (finished bool, _ error) {
+	if !s.reserved {
+		return false, nil
+	}
+	owned := Filter{Box: box}
+	for _, row := range rows {
+		key, _ := wire.ComparableKey(row.Key)
+		if s.open[key] != nil && !row.Final && row.Owner != 0 && !needsPoll(row) && s.stopped.covers(row) {
+			owned.IDs = append(owned.IDs, row.ID)
+		}
+	}
+	if len(owned.IDs) == 0 {
+		return false, nil
+	}
+	done, err := store.Change(ctx, storage.Disown, owned)
+	return len(done) < len(owned.IDs), err
+}
+
+// needsPoll reports whether no poll that has begun can show an unfinished row as due, however long it takes.
+// The margin allows for a storage that estimates the database's clock.
+func needsPoll(row *storage.Row) bool { return row.DueIn > storage.RequeueMargin }
 
 func (s *overtakerSearch) firstSeq() int64 {
 	first := int64(math.MaxInt64)
@@ -97,7 +134,7 @@ func (s *overtakerSearch) examinePage(rows []*storage.Row) {
 			succeeded = append(succeeded, row)
 		case !row.Final:
 			if _, known := s.waits[keyQueueOf(row)]; !known {
-				s.waits[keyQueueOf(row)] = row.DueIn > storage.RequeueMargin // as for a Requeue of that row
+				s.waits[keyQueueOf(row)] = needsPoll(row)
 			}
 			if !row.Held() {
 				unfinished = append(unfinished, row)
@@ -117,10 +154,11 @@ func lastOfEachKind(rows []*storage.Row) (last []*storage.Row) {
 	type kind struct {
 		queue keyQueue
 		topic string
+		owned bool
 	}
 	seen := map[kind]bool{}
 	for _, row := range slices.Backward(rows) {
-		if k := (kind{keyQueueOf(row), row.Topic}); !seen[k] {
+		if k := (kind{keyQueueOf(row), row.Topic, row.Owner != 0}); !seen[k] {
 			seen[k] = true
 			last = append(last, row)
 		}

@@ -52,7 +52,7 @@ func (c *change) round(ctx context.Context, f Filter, b Bulk, after int64) (next
 }
 
 func (c *change) listRound(ctx context.Context, f Filter, b Bulk, after int64) (*bulkRound, error) {
-	r := &bulkRound{check: c.newOrderCheck(f.Box)}
+	r := &bulkRound{check: c.newOrderCheck(f.Box, c.checkpoint)}
 	most := maxRound
 	if b.Most > 0 && b.Through == "" { // the rounds grow while they refuse rows
 		most = min(most, max(b.Most-c.result.Done, c.result.Refused))

@@ -59,8 +59,11 @@ func reportAll(instances []Instance, leases []storage.Instance) bool {
 }
 
 func (s standstill) covers(row *storage.Row) bool {
-	if s.noLease || s.box == Published {
-		return s.noLease
+	switch {
+	case s.box == Published: // an owner may have sent it, and an inbox would drop its repetition
+		return s.noLease && row.Owner == 0
+	case s.noLease:
+		return true
 	}
 	id := SubscriptionID{Group: row.Group, Subscriber: row.Subscriber}
 	return len(s.instances) > 0 && !slices.ContainsFunc(s.instances, func(in Instance) bool {

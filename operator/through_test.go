@@ -297,3 +297,18 @@ func TestFurtherAttemptsDoNotPreventGivingUpTheCountedMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestAMessageThatIsAttemptedDuringTheCountIsGivenUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newFixture(t)
+		retrying := d.publish(t, 60, "t", 0)
+		attempt := func() { d.settle(t, retrying, storage.Outcome{Kind: storage.Retry, After: time.Second}) }
+		attempt()
+		b := operator.Bulk{DryRun: true, Progress: operator.ProgressFunc(func(operator.Result) { attempt() })}
+		count, err := d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), b)
+		want(t, "count", 60, 0)(count, err)
+		attempt()
+		want(t, "give up", 60, 0)(d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), operator.Bulk{Most: count.Done, Through: count.Through}))
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"go.mongodb.org/mongo-driver/v2/event"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
@@ -39,5 +40,32 @@ func TestListFindsRowThatChangesStateDuringScan(t *testing.T) {
 	}
 	if len(l.Rows) != 1 || l.Rows[0].ID != last.ID {
 		t.Errorf("the listing has %d rows, want the one that succeeded meanwhile", len(l.Rows))
+	}
+}
+
+// An operator's retry relies on this: a row that it sees waiting can start only after a later poll.
+func TestASlowPollDoesNotShowAWaitingRowAsDue(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	m := join(t, s, storage.Inbox)
+	recs := newRecords(1)
+	recs[0].Key = "k"
+	accept(t, m, recs)
+	const wait = time.Second
+	var slow atomic.Bool
+	monitor := &event.CommandMonitor{Succeeded: func(_ context.Context, e *event.CommandSucceededEvent) {
+		if e.CommandName != "hello" && slow.Swap(false) {
+			time.Sleep(2 * wait)
+		}
+	}}
+	poller := join(t, withClient(t, s, options.Client().ApplyURI(testenv.MongoDB(t)).SetMonitor(monitor)), storage.Inbox)
+	begun := time.Now()
+	settle(t, m, []storage.Outcome{{ID: recs[0].ID, Kind: storage.Retry, Attempt: 1, After: wait}})
+	left := wait - time.Since(begun)
+	slow.Store(true)
+	heads, err := poller.Heads(t.Context(), storage.HeadQuery{Group: recs[0].Group, Subscriber: recs[0].Subscriber, Keys: []string{"k"}})
+	must(t, err)
+	if heads[0].DueIn < left-wait*3/2 {
+		t.Errorf("the row is due in %v, although it had %v to wait when the poll began", heads[0].DueIn, left)
 	}
 }

@@ -12,6 +12,7 @@ func reserveCases() []testCase {
 		{"reserve/blocks", "A reserved row is the head of its new key. EndReservation requeues it, or restores it as it was.", reserveBlocks},
 		{"reserve/only-failed", "Reserve changes only failed terminal rows that match, and EndReservation only those with its mark.", reserveOnlyFailed},
 		{"reserve/unfinished", "Filter.Unfinished keeps a change from a row that has become terminal.", reserveUnfinished},
+		{"reserve/disown", "After Disown, the former owner of an unfinished row can store no outcome, and any member can take it.", reserveDisown},
 	}
 }
 
@@ -128,4 +129,24 @@ func reserveUnfinished(e *env) {
 	if !slices.Equal(done, idsOf(recs[:1])) {
 		e.Errorf("%v were requeued, want only the held row", done)
 	}
+}
+
+func reserveDisown(e *env) {
+	m := e.join(storage.Inbox)
+	recs := e.acceptedWithKeys(m, "due", "finished")
+	due := recs[0]
+	e.mustSettle(m, failFor(recs[1], time.Hour))
+	before := e.mustRead(e.store, storage.Inbox, due.ID)
+	done, err := e.store.Change(e.op(), storage.Disown, storage.Filter{Box: storage.Inbox, IDs: idsOf(recs)})
+	e.must(err, "Change")
+	e.wantIDs("disowned", done, due.ID)
+	lost, err := m.Settle(e.op(), storage.Outcome{ID: due.ID, Kind: storage.Succeed, After: time.Hour})
+	e.must(err, "Settle")
+	e.wantIDs("lost", lost, due.ID)
+	if row := e.mustRead(e.store, storage.Inbox, due.ID); row.Owner != 0 || row.Final || !row.UpdatedAt.Equal(before.UpdatedAt) {
+		e.Errorf("the disowned row is %+v %+v", row, row.Record)
+	}
+	taken, err := e.join(storage.Inbox).TakeOver(e.op(), storage.Query{IDs: []storage.ID{due.ID}})
+	e.must(err, "TakeOver")
+	e.wantIDs("taken", idsOf(taken), due.ID)
 }

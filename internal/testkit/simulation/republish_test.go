@@ -93,10 +93,10 @@ func (p *process) supersede(ctx context.Context, m faultstore.Member, failed sto
 }
 
 // editHeld is supersede for a held row.
-func (p *process) editHeld(ctx context.Context, id storage.ID, from, to storage.Content) (edited bool, err error) {
+func (p *process) editHeld(ctx context.Context, f storage.Filter, from, to storage.Content) (edited bool, err error) {
 	p.locked(func() {
-		if edited, err = p.store.Edit(ctx, id, from, to); edited {
-			p.recordRerun(p.rows[id])
+		if edited, err = p.store.Edit(ctx, f, from, to); edited {
+			p.recordRerun(p.rows[f.IDs[0]])
 		}
 	})
 	return edited, err

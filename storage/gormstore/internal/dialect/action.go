@@ -20,6 +20,9 @@ func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where stri
 	case storage.Requeue:
 		where += `headers <> ` + o.erasedContent() + ` AND CASE WHEN expires_at IS NOT NULL THEN due_at IS NULL WHEN status = 1 THEN ` + o.Until(`due_at`) + ` > 0 ELSE ` +
 			o.Until(`due_at`) + ` > ` + strconv.FormatInt(storage.RequeueMargin.Microseconds(), 10) + ` END`
+	case storage.Disown:
+		set = `owner = NULL`
+		where += `expires_at IS NULL`
 	case storage.Cancel:
 		where += `status = 1 AND ` + o.Until(`due_at`) + ` > 0`
 	default:
