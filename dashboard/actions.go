@@ -3,7 +3,6 @@ package dashboard
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -130,11 +129,12 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 		if f.Tenant != "" {
 			return badRequest("a filter by tenant needs the parameter most")
 		}
-		run := op.Retry
-		if a == operator.ActionRunNow {
-			run = op.RunNow
+		o := d.runNamed(ctx, op, a, f)
+		if o.running {
+			return d.showResult(ctx, r, o.result)
 		}
-		result, err = run(ctx, f.Box, r.Form["id"]...)
+		result = o.result
+		err = o.err
 		if err == nil && result.Done == 0 && result.Overtaken > 0 {
 			return r.redirect(query(r.Form).Link("confirm"))
 		}
@@ -180,34 +180,11 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 			return badRequest(`most must be the confirmed number of messages, or "all"`)
 		}
 	}
-	type outcome struct {
-		result operator.Result
-		err    error
+	o := d.detach(ctx, run, b, 0)
+	if o.err != nil {
+		return o.err
 	}
-	first := make(chan outcome, 1)
-	report := func(result operator.Result, err error) {
-		select {
-		case first <- outcome{result, err}:
-		default:
-		}
-	}
-	b.Progress = operator.ProgressFunc(func(soFar operator.Result) {
-		if soFar.AuditID != "" {
-			report(soFar, nil)
-		}
-	})
-	if err := d.jobs.start(ctx, func(ctx context.Context) { report(run(ctx, b)) }); err != nil {
-		return err
-	}
-	select {
-	case o := <-first:
-		if o.err != nil {
-			return o.err
-		}
-		return d.showResult(ctx, r, o.result)
-	case <-ctx.Done():
-		return errors.New("the change is still running; check the messages before repeating it")
-	}
+	return d.showResult(ctx, r, o.result)
 }
 
 func (d *Dashboard) showResult(ctx context.Context, r *request, result operator.Result) error {

@@ -55,6 +55,9 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	}
 	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken", "examples", "left", "search"}
 	op, _ := r.service.scanner(ctx, r)
+	if r.countsInBackground() {
+		op = op.WithScanTime(searchListTime)
+	}
 	run, err := parseBulkChange(op, r, notFilter...)
 	if err != nil {
 		return err

@@ -58,7 +58,7 @@ func (l *language) funcs() template.FuncMap {
 		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 		"number": number, "backlog": backlog, "plus": func(a, b int) int { return a + b },
-		"link": link, "messageLink": messageLink, "keyLink": keyLink, "nameLink": nameLink, "linkOf": linkOf,
+		"link": link, "messageLink": messageLink, "keyLink": keyLink, "blockedKeyLink": blockedKeyLink, "nameLink": nameLink, "linkOf": linkOf,
 		"words": strings.Fields, "status": status, "shownStatus": shownStatus, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
 	}
 }

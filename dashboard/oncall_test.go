@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strconv"
 	"strings"
@@ -110,6 +111,72 @@ func TestAConfirmationAnswersWhileItSearchesForLaterMessages(t *testing.T) {
 	})
 }
 
+// slowSearches makes the database distant, and each search for later messages take ten seconds.
+func (s *site) slowSearches() (count *atomic.Int64) {
+	count = new(atomic.Int64)
+	s.configure(dashboard.Config{Storage: faultstore.Wrap(s.store, faultstore.Hooks{
+		Before: func(context.Context, faultstore.Call) error {
+			time.Sleep(20 * time.Millisecond)
+			return nil
+		},
+		List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			if len(p.OrderingKeys) > 0 {
+				count.Add(1)
+				time.Sleep(10 * time.Second)
+			}
+			return s.store.List(ctx, f, p)
+		},
+	})})
+	return count
+}
+
+func TestAConfirmationSearchesOnceOnASlowLink(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		for i := range 600 {
+			s.publish(order{Error: "declined"}, cap.WithKey(strconv.Itoa(i)))
+		}
+		searches := s.slowSearches()
+		page := s.get("confirm?action=retry")
+		for strings.Contains(page, "data-continue") {
+			page = s.get(s.find(page[strings.Index(page, "data-continue"):], "confirm?"))
+		}
+		s.wantParts(page, `id="count">600<`)
+		if searches.Load() != 1 {
+			s.Errorf("the later messages were searched %d times", searches.Load())
+		}
+	})
+}
+
+func TestTheRetryOfOneMessageAnswersWhileItSearches(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.overtake("overtaken")
+		s.publish(order{Error: "declined"}, cap.WithKey("alone"))
+		s.fixed.Store(true)
+		s.slowSearches()
+		retry := func(key string) (result string) {
+			failed, err := s.op.List(s.Context(), operator.Filter{Box: operator.Received, Group: "billing", Key: key}, operator.Page{Oldest: true})
+			must(s.T, err)
+			r := httptest.NewRequestWithContext(s.Context(), http.MethodPost, "/admin/bus/apply?action=retry&id="+failed.Messages[0].ID, nil)
+			r.SetBasicAuth("ops", "a long secret")
+			w := httptest.NewRecorder()
+			start := time.Now()
+			s.dashboard.ServeHTTP(w, r)
+			if took := time.Since(start); took > 2*time.Second {
+				s.Fatalf("the answer takes %v", took)
+			}
+			s.get(w.Header().Get("Location"), "running")
+			time.Sleep(time.Minute)
+			return s.get(w.Header().Get("Location"))
+		}
+		s.wantParts(retry("alone"), "finished", `id="count">1<`)
+		refused := retry("overtaken")
+		s.wantParts(refused, `id="count">0<`, "or may have: 1")
+		s.counted(s.find(refused, "confirm?"), `id="count">1<`, `name="overtaken"`)
+	})
+}
+
 func TestTheOverviewShowsBlockedKeys(t *testing.T) {
 	t.Parallel()
 	ship := func(_ context.Context, o order) error {
@@ -122,6 +189,8 @@ func TestTheOverviewShowsBlockedKeys(t *testing.T) {
 		return nil
 	}
 	inSiteWith(t, []subscribe.Subscription{subscribe.To("order.placed", ship, subscribe.Group("shipping"))}, func(s *site) {
+		finished := s.publish(order{}, cap.WithKey("order-17"))
+		time.Sleep(time.Minute)
 		snoozed := s.publish(order{ID: 1}, cap.WithKey("order-17"))
 		var last string
 		for range 20 {
@@ -136,6 +205,9 @@ func TestTheOverviewShowsBlockedKeys(t *testing.T) {
 		if strings.Index(list, snoozed) > strings.Index(list, last) {
 			s.Errorf("the messages of the key are not in order:\n%s", list)
 		}
+		s.wantNone(list, finished) // the search begins at the blocking message
+		_, rows, _ := strings.Cut(list, "<th>Key</th>")
+		s.get(s.find(rows, "messages?"), finished, snoozed, last)
 		s.get(s.find(list, "confirm?action=give-up"), `id="count">21<`)
 
 		s.publish(order{ID: 2}, cap.WithKey("order-18"))

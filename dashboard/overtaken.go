@@ -23,6 +23,18 @@ type leftOut struct {
 // Unlisted is how many of the overtaken messages have no row.
 func (l leftOut) Unlisted() int { return l.Overtaken - len(l.Rows) }
 
+// IncludeLink leads to the confirmation for retrying the overtaken messages. It is empty unless all have a row.
+func (l leftOut) IncludeLink() string {
+	if len(l.Rows) == 0 || l.Unlisted() > 0 {
+		return ""
+	}
+	q := query{}
+	for _, row := range l.Rows {
+		q["id"] = append(q["id"], row.ID)
+	}
+	return q.Link("confirm", "service", l.Rows[0].Service, "box", l.Rows[0].Box, "action", string(operator.ActionRetry), "overtaken", "yes")
+}
+
 type overtakenRow struct {
 	*operator.Message
 

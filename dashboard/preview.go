@@ -17,6 +17,8 @@ const (
 	previewTime = 500 * time.Millisecond
 	// searchWait is how long a request waits for the count of a retry, which cannot stop while it searches for later messages.
 	searchWait = 1200 * time.Millisecond
+	// searchListTime is how long such a count lists failed messages before it searches, because they share that search.
+	searchListTime = 5 * time.Second
 	// searchTimeout bounds such a count, and searchKept is how long its result waits for the next request.
 	searchTimeout, searchKept = 5 * time.Minute, time.Minute
 )
@@ -58,10 +60,14 @@ type pendingSearch struct {
 	err    error
 }
 
+func (r *request) countsInBackground() bool {
+	return r.action() == operator.ActionRetry && !r.Form.Has("exact")
+}
+
 // preview makes a dry run. If that is still under way, it returns the parameter "search" for the request that waits on.
 func (d *Dashboard) preview(ctx context.Context, r *request, run bulkChange) (_ operator.Result, search string, _ error) {
 	count := r.dryRun(run)
-	if r.action() != operator.ActionRetry || r.Form.Has("exact") {
+	if !r.countsInBackground() {
 		result, err := count(ctx)
 		return result, "", err
 	}
