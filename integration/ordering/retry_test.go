@@ -71,6 +71,18 @@ func TestABulkRetryBesideTrafficOverwritesNoPrice(t *testing.T) {
 	}
 }
 
+func TestABulkRetryBehindAPoolerOverwritesNoPrice(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for name, start := range map[string]func(testing.TB, string, ...string) *testenv.Server{"PgBouncer": testenv.StartPgBouncer, "Pgpool-II": testenv.StartPgpool} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dsn := harness.WithSetting(t, start(t, testenv.StartPostgres(t).DSN).DSN, "default_query_exec_mode", "exec")
+			retryBesideTraffic(t, harness.OpenAnyStore(t, "postgres", harness.WithSetting(t, dsn, "connect_timeout", "60"), 8), 200, 1, nil)
+		})
+	}
+}
+
 func retryBesideTraffic(t *testing.T, store harness.Store, products, subscriptions int, added []subscribe.Option) {
 	t.Helper()
 	queue := memqueue.New(memqueue.Config{})
