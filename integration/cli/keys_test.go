@@ -23,6 +23,7 @@ func TestABlockedKeyIsListedWithItsBlocker(t *testing.T) {
 		}
 		testwait.Eventually(t, "three messages wait", func() bool { return s.run(0, "keys --json").contains(`"waiting":{"count":3}`) })
 		s.run(0, "keys").has("order-17", blocker, "planned wait until")
+		s.run(0, "doctor").has("key order-17", "wait behind its first one")
 		s.run(0, "list --box received --key order-17 --oldest").has("KEY", "order-17", blocker)
 	})
 }

@@ -145,6 +145,8 @@ func TestSagasAreAborted(t *testing.T) {
 
 		s.putSaga(sagastate.Saga{ID: "done", Status: sagastate.Completed})
 		s.run(cli.ExitProblems, "saga abort checkout done --reason fraud").has("nothing was changed", "point of no return")
+		s.putSaga(sagastate.Saga{ID: "late", Status: sagastate.Running, Steps: []sagastate.Step{{Name: "pay"}}})
+		s.run(0, "saga show checkout late").has("Abort not possible")
 	})
 }
 

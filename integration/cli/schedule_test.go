@@ -47,6 +47,7 @@ func TestSchedules(t *testing.T) {
 		s.run(cli.ExitNotFound, "schedule resume rare").has("is not paused")
 		s.run(0, "schedule pause rare --reason", "stock\x1btaking").has("Paused schedule rare.")
 		s.run(0, "schedule pause rare").has("already paused")
+		s.run(0, "stats").has("Schedule rare is paused")
 		s.run(0, "schedule list").has("report 1 - - paused since", `by alice (stock\u001btaking)`)
 
 		failing.Store(true)
