@@ -35,7 +35,7 @@ func ExampleBus_Publish() {
 	}
 	defer func() { _ = bus.Stop(ctx) }()
 
-	err = bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+	err = bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		if err := bus.Publish(ctx, tx, "product.deleted", ProductDeleted{ID: 1}); err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func ExampleBus_Publish() {
 	})
 	fmt.Println("rolled back:", err)
 
-	err = bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+	err = bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		return bus.Publish(ctx, tx, "product.deleted", ProductDeleted{ID: 2})
 	})
 	fmt.Println("committed:", err)
@@ -193,7 +193,7 @@ func ExampleFor() {
 	defer func() { _ = bus.Stop(ctx) }()
 
 	publisher := cap.For[*memstore.Tx](bus)
-	err = bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+	err = bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		return publisher.Publish(ctx, tx.(*memstore.Tx), "t", "checked")
 	})
 	fmt.Println(<-handled, err)

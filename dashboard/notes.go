@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/operator"
@@ -22,14 +21,15 @@ type note struct {
 func distinctNotes(texts []string, service string, instances []operator.Instance) (notes []note) {
 	seen := map[note]bool{}
 	for _, text := range texts {
-		n := note{Text: text, Remedy: remedyOf(text, service, instances, manual("operating.md#health"))}
+		decoded := decodeNote(text, instances)
+		n := note{Text: text, Remedy: remedyOf(decoded, service, manual("operating.md#health"))}
 		key := n
-		if heading := condition.Of(text); heading != "" {
-			if id := subjectOf(text, instances); id.Subscriber != "" {
-				n.SubscriptionID = id
+		if decoded.Headed {
+			if about := decoded.Subject; about.Subscriber != "" {
+				n.SubscriptionID = operator.SubscriptionID{Group: about.Group, Subscriber: about.Subscriber}
 			}
-			n.MoreWorkers = heading == condition.Backlog && advisesWorkers(instances, n.SubscriptionID)
-			key = note{SubscriptionID: n.SubscriptionID, Text: heading}
+			n.MoreWorkers = decoded.Kind == condition.Backlog && advisesWorkers(instances, n.SubscriptionID)
+			key = note{SubscriptionID: n.SubscriptionID, Text: string(decoded.Kind)}
 		}
 		if !seen[key] {
 			seen[key] = true
@@ -39,23 +39,15 @@ func distinctNotes(texts []string, service string, instances []operator.Instance
 	return notes
 }
 
-// subjectOf returns the subscription that a text names, or else only the group. One group's name can begin with that of another.
-func subjectOf(text string, instances []operator.Instance) (id operator.SubscriptionID) {
-	var group string
+// decodeNote returns the meaning of a text that one of the instances has reported.
+func decodeNote(text string, instances []operator.Instance) condition.Note {
+	var known []condition.Subject
 	for _, in := range instances {
 		for _, s := range in.Subscriptions {
-			if len(s.Group) > len(id.Group) && strings.Contains(text, condition.Subscription(s.Name, s.Group)) {
-				id = s.ID()
-			}
-			if len(s.Group) > len(group) && strings.Contains(text, "group "+s.Group+" ") {
-				group = s.Group
-			}
+			known = append(known, condition.Subject{Group: s.Group, Subscriber: s.Name})
 		}
 	}
-	if id.Group == "" {
-		id.Group = group
-	}
-	return id
+	return condition.Decode(text, known)
 }
 
 func advisesWorkers(instances []operator.Instance, id operator.SubscriptionID) bool {

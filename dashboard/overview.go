@@ -158,7 +158,7 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 		p.Settings = slices.Compact(slices.Sorted(slices.Values(append(p.Settings, p.Health.Settings...))))
 		p.Unhealthy = !p.Health.OK
 		for _, text := range p.Health.Reasons {
-			p.Reasons = append(p.Reasons, note{Text: text, Remedy: remedyOf(text, s.Name, stats.Instances, manual("operating.md#an-instance-is-unhealthy"))})
+			p.Reasons = append(p.Reasons, note{Text: text, Remedy: remedyOf(decodeNote(text, stats.Instances), s.Name, manual("operating.md#an-instance-is-unhealthy"))})
 		}
 		notes = slices.Concat(p.Health.Notes, notes)
 	}

@@ -1,11 +1,6 @@
 package dashboard
 
-import (
-	"strings"
-
-	"github.com/capbus/gocap/internal/diag/condition"
-	"github.com/capbus/gocap/operator"
-)
+import "github.com/capbus/gocap/internal/diag/condition"
 
 const manualURL = "https://github.com/capbus/gocap/blob/main/docs/"
 
@@ -14,56 +9,50 @@ type remedy struct{ Label, Link string }
 
 func manual(page string) remedy { return remedy{"Manual", manualURL + page} }
 
-// noteRemedies returns the remedies by a phrase of their notes. Instances report only the texts, also those of other releases.
-func noteRemedies(service string, about operator.SubscriptionID) map[string]remedy {
+// noteRemedies returns the remedies by the kind of their notes.
+func noteRemedies(service string, about condition.Subject) map[condition.Kind]remedy {
 	page := func(label, name string, pairs ...string) remedy {
 		return remedy{label, link(name, append(pairs, "service", service)...)}
 	}
 	failures := page("See the causes", "failures")
 	retrying := page("See the causes", "failures", "state", "retrying", "group", about.Group, "subscriber", about.Subscriber)
 	connections := manual("sizing.md#connections")
-	return map[string]remedy{
-		condition.Failing:                  retrying,
-		"have all failed":                  retrying,
-		"the circuit breaker of":           retrying,
-		"messages have failed permanently": failures,
-		"parked messages in the broker":    failures,
-		"are held":                         page("Messages", "messages", "group", about.Group, "state", "failed"),
-		"have no subscription":             page("Messages", "messages", "group", about.Group, "state", "scheduled"),
-		"was paused by":                    page("Subscriptions", "subscriptions"),
-		"sagas need attention":             page("Sagas", "sagas", "status", "attention"),
-		"sagas are past a deadline":        page("Sagas", "sagas"),
-		"a schedule does not run":          page("Schedules", "schedules"),
-		"are unroutable":                   page("Map", "map"),
-		"which has no subscriber":          page("Map", "map"),
-		condition.PoolShort:                connections,
-		condition.PoolCrowded:              connections,
-		condition.LeasesExpire:             connections,
-		"does not receive yet":             manual("operating.md#messages-are-not-handled"),
-		"this bus does not serve it":       manual("deploying.md"),
-		"which no instance serves":         manual("deploying.md"),
-		"shares these tables":              manual("background-jobs.md"),
-		"an index is missing":              manual("schema.md"),
-		"durability could not be checked":  manual("transports.md"),
-		"an ordered subscription":          manual("ordering.md"),
-		"separate ordered subscriptions":   manual("ordering.md"),
-		"the order of their arrival":       manual("ordering-reference.md"),
+	return map[condition.Kind]remedy{
+		condition.Failing:           retrying,
+		condition.AllFailed:         retrying,
+		condition.BreakerOpen:       retrying,
+		condition.FailedPermanently: failures,
+		condition.Parked:            failures,
+		condition.Held:              page("Messages", "messages", "group", about.Group, "state", "failed"),
+		condition.NoSubscription:    page("Messages", "messages", "group", about.Group, "state", "scheduled"),
+		condition.Paused:            page("Subscriptions", "subscriptions"),
+		condition.SagasStuck:        page("Sagas", "sagas", "status", "attention"),
+		condition.SagasLate:         page("Sagas", "sagas"),
+		condition.ScheduleConflict:  page("Schedules", "schedules"),
+		condition.Unroutable:        page("Map", "map"),
+		condition.NoSubscriber:      page("Map", "map"),
+		condition.PoolShort:         connections,
+		condition.PoolCrowded:       connections,
+		condition.LeasesExpire:      connections,
+		condition.NotReceiving:      manual("operating.md#messages-are-not-handled"),
+		condition.NotServedHere:     manual("deploying.md"),
+		condition.NotServed:         manual("deploying.md"),
+		condition.SharedTables:      manual("background-jobs.md"),
+		condition.IndexMissing:      manual("schema.md"),
+		condition.DurabilityUnknown: manual("transports.md"),
+		condition.NoKeys:            manual("ordering.md"),
+		condition.SeparateOrders:    manual("ordering.md"),
+		condition.ArrivalOrder:      manual("ordering-reference.md"),
 	}
 }
 
-// remedyOf returns the remedy of the first phrase in a text, because the text can end with the error of a handler.
-func remedyOf(text, service string, instances []operator.Instance, otherwise remedy) remedy {
-	about := subjectOf(text, instances)
-	if about.Subscriber != "" || strings.HasPrefix(text, "subscription ") {
-		otherwise = remedy{"Subscriptions", link("subscriptions", "service", service)}
+// remedyOf returns the remedy of a note, or otherwise if none is known.
+func remedyOf(n condition.Note, service string, otherwise remedy) remedy {
+	if r, ok := noteRemedies(service, n.Subject)[n.Kind]; ok {
+		return r
 	}
-	found := otherwise
-	first := len(text)
-	for phrase, r := range noteRemedies(service, about) {
-		if i := strings.Index(text, phrase); i >= 0 && i < first {
-			found = r
-			first = i
-		}
+	if n.OfSubscription {
+		return remedy{"Subscriptions", link("subscriptions", "service", service)}
 	}
-	return found
+	return otherwise
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/internal/diag/condition"
 )
 
 func TestRemediesMatchTheNotesAndTheManual(t *testing.T) {
@@ -23,7 +23,7 @@ func TestRemediesMatchTheNotesAndTheManual(t *testing.T) {
 	var sources strings.Builder
 	for _, dir := range []string{"internal/monitor", "internal/consumer", "internal/diag", "internal/schedule", "operator"} {
 		err := fs.WalkDir(root, dir, func(path string, _ fs.DirEntry, err error) error {
-			if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
+			if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") && !strings.Contains(path, "/condition/") {
 				sources.WriteString(read(path))
 			}
 			return err
@@ -36,9 +36,15 @@ func TestRemediesMatchTheNotesAndTheManual(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for phrase, r := range noteRemedies("", operator.SubscriptionID{}) {
-		if !strings.Contains(sources.String(), phrase) || languages["zh"].texts[r.Label] == "" {
-			t.Errorf("no note has %q, or its label %q is not translated", phrase, r.Label)
+	remedies := noteRemedies("", condition.Subject{})
+	for _, kind := range condition.Phrases() {
+		if !strings.Contains(sources.String(), string(kind)) || remedies[kind].Link == "" {
+			t.Errorf("no note has %q, or it has no remedy", kind)
+		}
+	}
+	for kind, r := range remedies {
+		if condition.Decode(string(kind), nil).Kind != kind || languages["zh"].texts[r.Label] == "" {
+			t.Errorf("%q is not decoded, or its label %q is not translated", kind, r.Label)
 		}
 		if target, ok := strings.CutPrefix(r.Link, manualURL); ok {
 			page, anchor, _ := strings.Cut(target, "#")

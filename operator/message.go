@@ -22,6 +22,8 @@ type Message struct {
 	LastError string `json:"last_error,omitempty"`
 	// Rejected means that it has failed permanently because no retry could help, as in FailedInfo.Rejected of package gocap.
 	Rejected bool `json:"rejected,omitempty"`
+	// Unroutable means that the last send of a published message found no subscriber.
+	Unroutable bool `json:"unroutable,omitempty"`
 	// Held means that the message has failed permanently, and later ones with its key wait for it.
 	Held bool `json:"held,omitempty"`
 	// Erased means that it has no content any more, and cannot run again.

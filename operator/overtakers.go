@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 )
@@ -130,7 +131,7 @@ func (s *overtakerSearch) examinePage(rows []*storage.Row) {
 		key, _ := wire.ComparableKey(row.Key)
 		switch {
 		case !row.Erased && s.open[key] == nil, row.Reserved():
-		case row.State() == Succeeded && row.LastError != storage.ExpiredNote: // an expired one has had no effect
+		case row.State() == Succeeded && !lasterror.Expired.Is(row.LastError): // an expired one has had no effect
 			succeeded = append(succeeded, row)
 		case !row.Final:
 			if _, known := s.waits[keyQueueOf(row)]; !known {

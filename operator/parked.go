@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/message/envelope"
-	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -53,7 +53,7 @@ func (o *Operator) Parked(ctx context.Context, group string, limit int) (msgs []
 	for _, p := range parked {
 		msgs = append(msgs, &Message{
 			Service: o.service, MessageID: p.Message.ID, Box: Received.String(), Topic: p.Message.Topic, Group: group, State: Failed,
-			Attempts: p.Attempts, LastError: metadata.ErrorText(p.Reason), Rejected: metadata.IsRejected(p.Reason),
+			Attempts: p.Attempts, LastError: lasterror.Text(p.Reason), Rejected: lasterror.Rejected.Is(p.Reason),
 			Headers: p.Message.Headers, Body: p.Message.Body, EncryptionKeyID: envelope.KeyID(p.Message.Body),
 		})
 	}

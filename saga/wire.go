@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// The messages are specified in docs/sagas.md.
+// The messages are specified in docs/wire-format.md.
 
 const (
 	// opResolve makes a participant record an operation as done without running it.

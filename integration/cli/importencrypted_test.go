@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/message/envelope"
-	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage"
@@ -90,7 +90,7 @@ func (e *encryptedImport) wantRefused(ids ...string) {
 	e.t.Helper()
 	refused := func() []string {
 		return harness.Strings(e.t, e.store.DB(), "SELECT message_id FROM cap_received WHERE expires_at IS NOT NULL AND last_error = ?",
-			metadata.MarkRejected(encryption.ErrPlaintext.Error()))
+			lasterror.Rejected.Encode(encryption.ErrPlaintext.Error()))
 	}
 	testwait.Eventually(e.t, "the plaintext is refused", func() bool { return len(refused()) >= len(ids) })
 	harness.WaitIdle(e.t, e.store.DB())

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -177,7 +177,7 @@ func (r *reconciler) differences(m *trackedMessage) (list []difference) {
 		d := difference{Kind: kind, MessageID: m.id, Topic: m.topic, PublishedAt: m.addedAt, Group: group}
 		if row != nil {
 			d.State = row.State.String()
-			d.LastError = metadata.ErrorText(row.LastError)
+			d.LastError = lasterror.Text(row.LastError)
 		}
 		list = append(list, d)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/diag/safeerr"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
@@ -41,7 +42,7 @@ func (r *Row) logAttempt(o storage.Outcome) {
 	a.Number = r.Retries + 1
 	a.Instance = log.Instance()
 	if o.Kind != storage.Succeed {
-		a.Error = cmp.Or(o.Error, "an error without a text")
+		a.Error = cmp.Or(o.Error, lasterror.NoText)
 	}
 	log.Add(r.Lease.renewer.inst.Box, r.ID, a)
 }

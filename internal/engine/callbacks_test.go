@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -61,7 +61,7 @@ func TestCallbackIsMadeOnceWhenTheFailureIsStored(t *testing.T) {
 			if len(o.called) != 1 {
 				t.Fatalf("%d callbacks, want 1", len(o.called))
 			}
-			if rec := o.called[0]; !rec.Final || rec.Retries != 1 || rec.LastError != metadata.MarkRejected("boom") || rec.Status != storage.Failed {
+			if rec := o.called[0]; !rec.Final || rec.Retries != 1 || rec.LastError != lasterror.Rejected.Encode("boom") || rec.Status != storage.Failed {
 				t.Errorf("the callback got %+v", rec)
 			}
 		})

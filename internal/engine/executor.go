@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
@@ -386,7 +387,7 @@ func (e *Executor) left(r *Row, in time.Duration) {
 
 // report counts an outcome and calls the hook.
 func (e *Executor) report(r *Row, o storage.Outcome, stored bool) {
-	o.Error = metadata.ErrorText(o.Error)
+	o.Error = lasterror.Text(o.Error)
 	if stored && !r.skipped {
 		r.Lease.renewer.totals.Count(o.Kind)
 		r.logAttempt(o)

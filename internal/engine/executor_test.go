@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -332,7 +332,7 @@ func TestPolicy(t *testing.T) {
 		{"own backoff", grows, 3, false, -1, storage.Retry, 2 * time.Second},
 	} {
 		o := c.policy.Failed(&storage.Record{Retries: c.retries}, "boom", c.permanent, c.wait)
-		if metadata.IsRejected(o.Error) != c.permanent || metadata.ErrorText(o.Error) != "boom" {
+		if lasterror.Rejected.Is(o.Error) != c.permanent || lasterror.Text(o.Error) != "boom" {
 			t.Errorf("%s: the error is %q", c.name, o.Error)
 		}
 		if o.Kind != c.kind || o.After != c.after || o.Attempt != c.retries+1 || o.Callback != (c.kind == storage.Fail) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -49,7 +50,8 @@ func (e *Executor) RecordInPlaceOf(head, r *Row, o storage.Outcome) {
 			e.start(&Row{Record: head.Record, Lease: head.Lease, Fresh: head.Fresh})
 		default:
 			head.skipped = true
-			e.Record(head, storage.Outcome{ID: head.ID, Kind: o.Kind, After: o.After, Error: "waits for the retry of message " + r.MessageID + ", which replaces it"})
+			why := lasterror.Plain.Encode("waits for the retry of message " + r.MessageID + ", which replaces it")
+			e.Record(head, storage.Outcome{ID: head.ID, Kind: o.Kind, After: o.After, Error: why})
 		}
 	}})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -118,7 +119,7 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 		if o.Compact {
 			r.erase()
 			r.LastError = o.CompactNote()
-		} else if o.Error == storage.ReplacedNote {
+		} else if lasterror.Replaced.Is(o.Error) {
 			r.LastError = o.Error
 		}
 	case storage.Postpone:

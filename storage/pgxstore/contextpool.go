@@ -16,7 +16,7 @@ import (
 
 // Pool is a pool for repositories, and for the code that sqlc generates for pgx. A statement on it runs in the
 // transaction of its context: a handler's inbox transaction, which the first statement begins, or that of
-// Bus.JoinTx, Bus.InTx or cap.ContextWithTx. Without one, or with cap.NoTx, it runs on the store's pool.
+// Bus.JoinTx or cap.ContextWithTx. Without one, or with cap.NoTx, it runs on the store's pool.
 //
 // In a context's transaction, statements run one at a time, and the rows of each are read into memory first, up
 // to 64 MiB. A statement fails if that transaction has ended or belongs to another pool. See

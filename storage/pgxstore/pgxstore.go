@@ -41,7 +41,7 @@ type Config struct {
 // New returns a store on pool, which the caller continues to own. It does not connect or fail:
 // Validate and all other methods report problems with pool or cfg. Close the store before the pool.
 //
-// The transaction of a handler and of Bus.InTx is a pgx.Tx. All but one of the pool's connections
+// The transaction of a handler and of Bus.JoinTx is a pgx.Tx. All but one of the pool's connections
 // can be in such transactions at once. A running bus opens one more connection for its
 // heartbeats, with the pool's settings and hooks. With subscriptions on memqueue, it opens another, on which it
 // hears of other processes' messages.

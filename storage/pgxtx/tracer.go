@@ -31,7 +31,7 @@ var (
 // directly through PgConn, Tracer notices at the next command or when the connection
 // returns to the pool.
 //
-// It also notices a write through the pool with the context of a handler, Bus.JoinTx or Bus.InTx. If that
+// It also notices a write through the pool with the context of a handler or of Bus.JoinTx. If that
 // fails afterwards, the bus logs that the write has bypassed its transaction.
 type Tracer struct {
 	// Next also receives every event whose pgx or pgxpool interface it implements. The

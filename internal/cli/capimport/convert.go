@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -55,6 +56,7 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 		r.state = "Delayed"
 		r.expires = due.Format(time.DateTime)
 	}
+	failure := lasterror.Plain.Encode(cmp.Or(reason, "failed in .NET CAP"))
 	m.state = storage.StateScheduled
 	switch {
 	case r.state == "Succeeded":
@@ -62,10 +64,10 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 		m.outcome = storage.Outcome{Kind: storage.Succeed, After: c.Retention}
 	case r.state == "Failed" && r.retries >= c.FailedRetryCount:
 		m.state = storage.StateFailed
-		m.outcome = storage.Outcome{Kind: storage.Fail, Attempt: r.retries, After: engine.Policy{}.FailedRetention(), Error: cmp.Or(reason, "failed in .NET CAP")}
+		m.outcome = storage.Outcome{Kind: storage.Fail, Attempt: r.retries, After: engine.Policy{}.FailedRetention(), Error: failure}
 	case r.state == "Failed":
 		m.state = storage.StateRetrying
-		m.outcome = storage.Outcome{Kind: storage.Retry, Attempt: r.retries, Error: cmp.Or(reason, "failed in .NET CAP")}
+		m.outcome = storage.Outcome{Kind: storage.Retry, Attempt: r.retries, Error: failure}
 	case box == storage.Outbox && (r.state == "Delayed" || r.state == "Queued") && r.expires != "":
 		m.state = storage.StateDelayed
 		if rec.DueAt, err = time.ParseInLocation(time.DateTime, r.expires, c.Zone); err != nil {

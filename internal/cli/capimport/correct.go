@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/message/ids"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -66,7 +66,7 @@ func (im *importer) compare(box storage.Box, m message) (stale []storage.ID, dif
 		if box == storage.Inbox && row.ID != ids.Derived(m.note, row.Subscriber) {
 			continue // it has come from the broker, or from another of CAP's rows
 		}
-		givenUp := strings.HasPrefix(row.LastError, storage.GivenUpError)
+		givenUp := lasterror.GivenUp.Is(row.LastError)
 		if row.Erased || givenUp && im.noted[m.note] { // by an operator, not by an interrupted correction
 			return nil, false
 		}

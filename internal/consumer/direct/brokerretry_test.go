@@ -15,7 +15,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -321,7 +321,7 @@ func TestAPolicyWithoutAnInbox(t *testing.T) {
 		b.send("t", "1", `"skip"`)
 		b.send("t", "2", `"gone"`)
 		testrig.Elapse(time.Second)
-		if acked, parked := b.ended(); !slices.Equal(acked, []string{"1"}) || len(parked) != 1 || parked[0].failed != 0 || parked[0].reason != metadata.MarkRejected("gone") {
+		if acked, parked := b.ended(); !slices.Equal(acked, []string{"1"}) || len(parked) != 1 || parked[0].failed != 0 || parked[0].reason != lasterror.Rejected.Encode("gone") {
 			t.Errorf("acked %v, parked %+v", acked, parked)
 		}
 	})

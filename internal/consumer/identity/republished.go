@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -104,5 +104,5 @@ const clockTolerance = 10 * time.Second
 
 // givenUpSince reports whether an operator has given up a row after a publication, which that has cancelled too.
 func givenUpSince(row *storage.Row, published time.Time) bool {
-	return strings.HasPrefix(row.LastError, storage.GivenUpError) && row.UpdatedAt.Sub(published) > clockTolerance
+	return lasterror.GivenUp.Is(row.LastError) && row.UpdatedAt.Sub(published) > clockTolerance
 }

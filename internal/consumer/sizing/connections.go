@@ -41,12 +41,12 @@ func (c *Connections) Review(ctx context.Context, lease time.Duration, txWorkers
 
 // adviseMore gives the advice to add connections. While conflicts occupy the connections that
 // advice is wrong, so it is withdrawn instead.
-func (c *Connections) adviseMore(ctx context.Context, msg, detail string) {
+func (c *Connections) adviseMore(ctx context.Context, kind condition.Kind, detail string) {
 	if c.conflicts {
-		c.conditions.Notes.Remove(msg, "")
+		c.conditions.Notes.Remove(string(kind), "")
 		return
 	}
-	c.conditions.Warn(ctx, msg, "", detail)
+	c.conditions.Warn(ctx, kind, "", detail)
 }
 
 // reviewPooler reports whether the instance limits its transactions for the sake of its heartbeats.

@@ -82,7 +82,7 @@ func (w *Workers) Set(changed bool) {
 
 func (w *Workers) withdrawAdvice() {
 	w.advice.Store(nil)
-	w.conditions.Notes.Remove(condition.Backlog, w.route.LogKey())
+	w.conditions.Notes.Remove(string(condition.Backlog), w.route.LogKey())
 }
 
 // Advised returns the workers that an operator should set, or 0 without a backlog warning.

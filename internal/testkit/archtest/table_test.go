@@ -46,6 +46,7 @@ const (
 	leaktest  = testkit + "leaktest"
 	drivers   = "internal/sqltx/driver/*"
 	tenantkey = "idempotency/internal/tenantkey"
+	lasterror = "internal/message/lasterror"
 	nativetx  = "internal/sqltx/tx/nativetx"
 	loan      = "internal/sqltx/tx/loan"
 )
@@ -55,12 +56,12 @@ const (
 func table() []row {
 	return append(groupRows(), []row{
 		// Contracts. They do not know each other, nor anything else but the helpers of
-		// the default codec.
+		// the default codec and the codec of error texts.
 		{pkg: "transport", ours: []string{"internal/message/jsonbody", "internal/util/optional"}},
-		{pkg: "storage", ours: []string{"internal/util/optional"}},
+		{pkg: "storage", ours: []string{lasterror, "internal/util/optional"}},
 		{pkg: "storage/internal/tenantpoll", ours: []string{"storage"}},
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
-		{pkg: "storage/internal/control", ours: []string{"storage"}},
+		{pkg: "storage/internal/control", ours: []string{"storage", lasterror}},
 		{pkg: "storage/internal/rowfilter", ours: helpers("storage")},
 		{pkg: "storage/internal/txend", ours: []string{"storage"}},
 		{pkg: "storage/internal/risk", ours: []string{"storage"}},

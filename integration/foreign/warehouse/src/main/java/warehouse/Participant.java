@@ -12,7 +12,7 @@ import tools.jackson.databind.json.JsonMapper;
 import tools.jackson.databind.node.ObjectNode;
 
 /**
- * A saga step that reserves, releases and ships stock, by the rules under "Wire format" in docs/sagas.md.
+ * A saga step that reserves, releases and ships stock, by the rules under "Sagas" in docs/wire-format.md.
  *
  * <p>A marker maps each settled operation to its reply. The entry has "ran" if the operation's work was done here.
  */
