@@ -27,7 +27,7 @@ func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 		msg  any
 	}{
 		{"ImmediateRetries to -1", cap.Options{FailedRetryCount: 3, FailedRetryInterval: time.Minute}, plain, nil},
-		{"slows recovery", cap.Options{UseStorageLock: true}, plain, nil},
+		{"", cap.Options{UseStorageLock: true}, plain, nil},
 		{"write=patient.*", encrypting("prod.patient.*"), plain, nil},
 		{"", encrypting("prod.patient.*", "patient.*", "product.#"), plain, nil},
 		{"audit.#", cap.Options{OptionalTopics: []string{"audit.>"}}, plain, nil},

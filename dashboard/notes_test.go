@@ -19,10 +19,10 @@ func TestOverviewShowsTheNotesOfOtherInstances(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		own := s.bus.Options()
-		other, err := cap.New(cap.Options{Storage: own.Storage, Transport: own.Transport, Logger: own.Logger, Registry: &subscribe.Registry{}, UseStorageLock: true})
+		other, err := cap.New(cap.Options{Storage: own.Storage, Transport: own.Transport, Logger: own.Logger, Registry: &subscribe.Registry{}, OptionalTopics: []string{"audit.>"}})
 		must(s.T, err)
 		must(s.T, other.Start(s.Context()))
-		s.get("", "Needs attention", "Health notes (1)", "Options.UseStorageLock keeps")
+		s.get("", "Needs attention", "Health notes (1)", "a topic pattern probably misses")
 		must(s.T, other.Stop(s.Context()))
 	})
 }

@@ -15,10 +15,10 @@ func TestDoctorShowsANoteOfSeveralInstancesOnce(t *testing.T) {
 	t.Parallel()
 	s := startService(t, "sqlite", newQueue())
 	for range 2 {
-		harness.StartBus(t, s.store, newQueue(), func(o *cap.Options) { o.Version, o.UseStorageLock = "v2", true })
+		harness.StartBus(t, s.store, newQueue(), func(o *cap.Options) { o.Version, o.OptionalTopics = "v2", []string{"audit.>"} })
 	}
 	report := s.run(0, "doctor")
-	if report.has("warning instances Options.UseStorageLock"); strings.Count(report.stdout, "UseStorageLock") != 1 {
+	if report.has("warning instances a topic pattern"); strings.Count(report.stdout, "OptionalTopics") != 1 {
 		t.Errorf("the note is repeated:\n%s", report.stdout)
 	}
 }

@@ -47,9 +47,9 @@ func TestFindingsReachTheLogAndOperatorsWithoutAHealthCheck(t *testing.T) {
 			}
 			return transport.Findings{Losses: []string{"a stream was trimmed"}}
 		}}
-		r := testrig.Running(t, cap.Options{Transport: queue, Logger: log.Logger(), UseStorageLock: true})
+		r := testrig.Running(t, cap.Options{Transport: queue, Logger: log.Logger(), OptionalTopics: []string{"audit.>"}})
 		testrig.Elapse(5 * time.Second)
-		if notes := descriptionOf(t, r).Notes; !testrig.AnyHas(notes, "appendonly") || !testrig.AnyHas(notes, "UseStorageLock") {
+		if notes := descriptionOf(t, r).Notes; !testrig.AnyHas(notes, "appendonly") || !testrig.AnyHas(notes, "OptionalTopics") {
 			t.Errorf("after the start, the notes are %q", notes)
 		}
 		testrig.Elapse(time.Minute) // the second audit finds the same risk

@@ -94,7 +94,7 @@ func (g *Group) reassign(ctx context.Context, old *engine.Row, targets []*attemp
 		ro.cfg.Executor.Release(old)
 		return
 	}
-	ro.cfg.Log.Warn(ctx, "message moved to the subscription that has its handler now", g.name+"\x00"+old.Subscriber,
+	ro.cfg.Log.Log.LogAttrs(ctx, slog.LevelDebug, "message moved to the subscription that has its handler now",
 		slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", targets[0].Name), slog.String("msg_id", old.MessageID), ro.cfg.Log.Tenant(old.Headers))
 	ro.cfg.Executor.Record(old, storage.Outcome{ID: old.ID, Kind: storage.Succeed, After: -1})
 }
