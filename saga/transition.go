@@ -244,7 +244,17 @@ func (t *transition[D]) abort(i int, call *sagastate.Call) {
 func (t *transition[D]) end(call *sagastate.Call, outcome sagastate.Outcome, reason string) {
 	*call = sagastate.Call{
 		Op: call.Op, StartedAt: call.StartedAt, ValidUntil: call.ValidUntil, Retries: call.Retries, Ran: call.Ran && outcome != sagastate.Succeeded,
-		EndedAt: t.now, Outcome: outcome, Error: reason,
+		EndedAt: t.now, Outcome: outcome,
+	}
+	setError(call, reason)
+}
+
+// setError stores a text that can be a participant's or an operator's. A leading space keeps HasRun
+// from taking it for that of an unusable result, also in other releases.
+func setError(call *sagastate.Call, text string) {
+	call.Error = text
+	if call.HasRun() && !call.Ran {
+		call.Error = " " + text
 	}
 }
 
@@ -253,13 +263,13 @@ func (t *transition[D]) stick(call *sagastate.Call, problem string) {
 	t.newlyStuck = t.newlyStuck || !call.Stuck
 	call.Ran = call.HasRun()
 	call.Stuck = true
-	call.Error = storage.CleanError(problem)
+	setError(call, storage.CleanError(problem))
 	call.Deadline = time.Time{}
 }
 
 func (t *transition[D]) stickAfterSuccess(call *sagastate.Call, problem string) {
-	t.stick(call, problem)
 	call.Ran = true
+	t.stick(call, problem)
 	call.Halted = false
 }
 
