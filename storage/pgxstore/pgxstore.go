@@ -36,6 +36,10 @@ type Config struct {
 
 	// AllowLoss is as in gormstore.Config.
 	AllowLoss bool
+
+	// PipeliningOff gives each savepoint a round trip of its own, also on a pool with [Configure]. Set it
+	// where you would choose postgres.PipeliningOff.
+	PipeliningOff bool
 }
 
 // New returns a store on pool, which the caller continues to own. It does not connect or fail:
@@ -56,6 +60,8 @@ func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
 		return unusable(errors.New("pgxstore: the pool is nil"), store)
 	}
 	d := newDriver(pool)
+	writesPastFilter := d.cfg.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeExec // pgx does that with a batch
+	d.defersSavepoints = !cfg.PipeliningOff && !writesPastFilter
 	db, err := gormlog.Open(postgres.New(postgres.Config{Conn: d.db}), &gorm.Config{
 		DisableAutomaticPing: true, Plugins: map[string]gorm.Plugin{d.Name(): d},
 	})
@@ -101,6 +107,8 @@ type driver struct {
 	db        *sql.DB // on pool, for the engines' statements
 	results   *sql.DB // see resultConnector
 	lateBegin bool    // BEGIN may be sent with the first statement
+
+	defersSavepoints bool // on connections that have a filter
 
 	shared      poolShare
 	leaveShared func() error

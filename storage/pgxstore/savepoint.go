@@ -3,8 +3,6 @@ package pgxstore
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/capbus/gocap/internal/sqltx/driver/pgahead"
 	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 )
@@ -21,8 +19,7 @@ func withImmediateSavepoints(ctx context.Context) context.Context {
 
 // beforeSavepoint lets BEGIN wait for the next statement too, or takes the mark so that the savepoint does not wait.
 func (c conn) beforeSavepoint(ctx context.Context, mark *ahead.Statement) error {
-	writesPastFilter := c.d.cfg.ConnConfig.DefaultQueryExecMode == pgx.QueryExecModeExec // pgx does that with a batch
-	if c.own == nil || writesPastFilter || ctx.Value(immediateKey{}) != nil {
+	if c.own == nil || !c.d.defersSavepoints || ctx.Value(immediateKey{}) != nil {
 		mark.Take()
 		return nil
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/pgxstore"
 )
 
@@ -28,22 +30,28 @@ func withTx(ctx context.Context, tx pgx.Tx) context.Context {
 	return ctxtx.With(ctx, ctxtx.State{Tx: func(context.Context) (any, error) { return tx, nil }})
 }
 
-func TestTwoGormWritesTakeThreeRoundTrips(t *testing.T) {
+func TestRoundTripsOfTwoGormWrites(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, withoutPings, oneConnection, pgxstore.Configure).warm(t)
-	write := func(ctx context.Context, tx pgx.Tx) error {
-		db := s.ContextDB().WithContext(withTx(ctx, tx))
-		return errors.Join(db.Table("x").Where("a > ?", 0).Delete(nil).Error, db.Table("x").Create(map[string]any{"a": 1}).Error)
-	}
-	fewest := int64(100)
-	for range 20 { // the first attempt prepares the statements, and BEGIN is sent alone if the machine pauses
-		success := s.accept(t)
-		before := s.writes.Load()
-		must(t, s.attempt(firstAttempt(t), write, success))
-		fewest = min(fewest, s.writes.Load()-before)
-	}
-	if fewest != 3 || s.count(t, "x") != 1 {
-		t.Errorf("%d round trips, and %d rows", fewest, s.count(t, "x"))
+	for cfg, want := range map[pgxstore.Config]int64{{}: 3, {PipeliningOff: true}: 6} {
+		s := newSite(t, withoutPings, oneConnection, pgxstore.Configure)
+		must(t, s.Close())
+		s.Store = pgxstore.New(s.pool, cfg)
+		s.member = sqltest.Join(t, s.Store, storage.Inbox)
+		s.warm(t)
+		write := func(ctx context.Context, tx pgx.Tx) error {
+			db := s.ContextDB().WithContext(withTx(ctx, tx))
+			return errors.Join(db.Table("x").Where("a > ?", 0).Delete(nil).Error, db.Table("x").Create(map[string]any{"a": 1}).Error)
+		}
+		fewest := int64(100)
+		for range 20 { // the first attempt prepares the statements, and BEGIN is sent alone if the machine pauses
+			success := s.accept(t)
+			before := s.writes.Load()
+			must(t, s.attempt(firstAttempt(t), write, success))
+			fewest = min(fewest, s.writes.Load()-before)
+		}
+		if fewest != want || s.count(t, "x") != 1 {
+			t.Errorf("%+v: %d round trips, and %d rows", cfg, fewest, s.count(t, "x"))
+		}
 	}
 }
 
