@@ -37,7 +37,7 @@ func faultFinal(e *env) {
 
 func faultCallback(e *env) {
 	m := e.join(storage.Inbox)
-	plain, rec := e.delivery("g", "s"), e.faulty("s", "a\x00b \xff", true)
+	plain, rec := e.delivery("g", "s"), e.faulty("s", "\t a\x00b \xff\t\n\t\n", true)
 	e.wantSet("fresh", e.accept(m, plain, rec), plain, rec)
 	r := e.mustRow(m, rec)
 	e.checkContent(r, rec)

@@ -10,7 +10,7 @@ import (
 )
 
 func settleCases() []testCase {
-	const errorWhy = `Error: cut to 4 KiB and cleaned by the storage; "" keeps the last one.`
+	const errorWhy = `Error: cut to 4 KiB and cleaned by the storage, which keeps its white space; "" keeps the last one.`
 	return []testCase{
 		{"settle/succeed", "Succeed: terminal. After: until it expires.", settleSucceed},
 		{"settle/succeed-deleted", "Succeed: After negative: the row is deleted.", settleDeleted},
@@ -193,7 +193,8 @@ func settleErrorClean(e *env) {
 	rec := e.published(m)
 	for _, text := range []string{
 		"a\x00b", "\xff\xfe broken \xc3", strings.Repeat("é", 5000), strings.Repeat("x", storage.MaxErrorBytes),
-		strings.Repeat("x", storage.MaxErrorBytes-1) + "é", "quote'\"\\` ? $1 %s", "ошибка 🎉",
+		strings.Repeat("x", storage.MaxErrorBytes-1) + "é", "quote'\"\\` ? $1 %s", "ошибка 🎉", "$error",
+		"\t white space keeps a state\t\n\t\n", "\t\n\t\n", " ",
 	} {
 		for _, kind := range []storage.OutcomeKind{storage.Retry, storage.Fail} {
 			e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: kind, Error: text, After: time.Hour, Callback: true})
