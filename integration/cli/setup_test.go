@@ -135,7 +135,8 @@ func TestDoctorsGrantsRepairAReadOnlyUser(t *testing.T) {
 					exec(finding.Remedy)
 				}
 			}
-			s.run(0, "doctor").has("ok privileges")
+			s.waitFor("doctor", "which has no subscriber") // the instance reports that a few seconds after the publish
+			s.run(cli.ExitProblems, "doctor").has("ok privileges", "found 1 problem")
 			s.run(0, "pause --force g")
 		})
 	}
