@@ -81,9 +81,7 @@ func checkText(t *testing.T, text string) {
 
 func TestNoTextOfAnErrorIsTakenForAState(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(1, 0)) //nolint:gosec // the texts must repeat; the fuzz target tries others
 	parts := []string{"", " ", "\t", "\n", "\t\n", "\t ", "\x00", "\xff", "é", ": "}
 	for _, f := range storedForms() {
 		parts = append(parts, f.stored)
