@@ -54,7 +54,7 @@ func testReservationRollout(t *testing.T, d *deployment, oldProgram, newProgram 
 				return nil
 			},
 			EndReservation: func(ctx context.Context, r storage.Reservation, requeue []storage.ID) ([]storage.ID, error) {
-				wantBlocked(key) //nolint:contextcheck // the instance runs outside of the operator's call
+				wantBlocked(key)
 				dead.Store(dies)
 				if dies {
 					return nil, errDead
