@@ -37,6 +37,7 @@ type receiver struct {
 type offer struct {
 	message, identified *transport.Message
 	shard               string             // empty if unknown
+	key                 string             // empty unless the group keeps an order
 	broker              transport.Delivery // nil if the message comes from the home inbox
 	ack                 func() error       // acknowledges broker once
 	stored, refused     atomic.Bool
