@@ -75,6 +75,7 @@ func addReported(g *groupdef.Group, peers []operator.Instance) {
 		if storesNoDefinitions(in) {
 			for _, s := range programOf(in)[g.Name] {
 				g.Add(s)
+				g.EndArrival(s.Name, s.Name) // that release receives without waiting
 			}
 		}
 	}

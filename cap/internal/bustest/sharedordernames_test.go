@@ -3,6 +3,7 @@ package bustest
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -183,4 +184,42 @@ func TestHandlerIsAddedToAnOrderBesideAPattern(t *testing.T) {
 		s.wantCalls(&j, "stock.low 1", "created 2")
 		s.wantCalls(&audit, "stock.low 1")
 	})
+}
+
+func TestRolloutOutOfASharedOrderOvertakesNothing(t *testing.T) {
+	t.Parallel()
+	byKey, sequential, other := subscribe.OrderedWith("products"), subscribe.Sequential("products"), subscribe.OrderedWith("other")
+	for name, c := range map[string]struct{ before, created, deleted []subscribe.Option }{
+		"the order ends":           {before: []subscribe.Option{byKey}},
+		"a sequence ends":          {before: []subscribe.Option{sequential}, created: []subscribe.Option{subscribe.Ordered()}},
+		"one handler leaves":       {before: []subscribe.Option{byKey}, deleted: []subscribe.Option{byKey}},
+		"one leaves for a new one": {before: []subscribe.Option{byKey}, created: []subscribe.Option{other}, deleted: []subscribe.Option{byKey}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inService(t, func(s *service) {
+				var j, deleted journal
+				release := func(created, ofDeleted []subscribe.Option) []subscribe.Subscription {
+					return []subscribe.Subscription{j.products(created...)[0], subscribe.To("deleted", deleted.handle, ofDeleted...)}
+				}
+				texts := slices.DeleteFunc(lifecycles(0, 100), func(text string) bool { return text[0] == 'd' })
+				first := s.start(nil, release(c.before, c.before)...)
+				s.deliver("k", texts[:80]...)
+				next := s.start(nil, release(c.created, c.deleted)...)
+				restarted := s.start(nil, release(c.before, c.before)...)
+				s.start(nil, release(c.created, c.deleted)...)
+				s.must(first.Stop(s.Context()))
+				pass(15 * time.Second)
+				s.deliver("k", texts[80:90]...)
+				pass(time.Second)
+				notes := next.Health(s.Context()).Notes
+				s.must(restarted.Stop(s.Context()))
+				s.deliver("k", texts[90:]...)
+				s.deliver("k", texts...)
+				pass(3 * time.Minute)
+				s.wantCalls(&j, texts...)
+				wantText(s, notes, "finish the rollout")
+			})
+		})
+	}
 }

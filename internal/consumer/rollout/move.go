@@ -38,6 +38,12 @@ func (g *Group) targets(rec *storage.Record) []*attempt.Route {
 	return nil
 }
 
+// keeps reports whether a row stays in a subscription of this instance. It does not if its handler has left that.
+func (g *Group) keeps(rec *storage.Record) bool {
+	rt := g.ro.routeOf(rec)
+	return rt != nil && (rt.Matches(rec.Topic) || len(g.targets(rec)) == 0)
+}
+
 // movesElsewhere reports whether the rows that a subscriber has had for a topic or pattern follow a handler that
 // this instance lacks. They are left to the instances that have it.
 func (d *definition) movesElsewhere(subscriber, topic string) bool {
@@ -58,7 +64,7 @@ func (d *definition) movesElsewhere(subscriber, topic string) bool {
 func (ro *Rollout) admitOrReassign(ctx context.Context, lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
 		g := ro.group(rec.Group)
-		if rec.Final || g == nil || ro.routeOf(rec) != nil {
+		if rec.Final || g == nil || g.keeps(rec) {
 			ro.cfg.Admit(lease, []*storage.Record{rec})
 			continue
 		}

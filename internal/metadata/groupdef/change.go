@@ -11,12 +11,14 @@ func (g *Group) Add(declared Subscription) {
 	if s == nil {
 		declared.Handlers = slices.Clone(declared.Handlers)
 		declared.MixedKeys = declared.MixedKeys || g.Knows(declared.Name) // rows from before its removal may be left
+		declared.Arriving = g.arrivals(declared, declared.Handlers...)
 		g.Subscriptions = append(g.Subscriptions, declared)
 		g.Revision++
 		return
 	}
 	for _, h := range declared.Handlers {
 		if s.indexOfTopic(h.Topic) < 0 {
+			s.Arriving = append(s.Arriving, g.arrivals(declared, h)...)
 			s.Handlers = append(s.Handlers, h)
 			s.MixedKeys = s.MixedKeys || s.Order == ByPublisher // the scope of a pattern's keys can include the topic
 			g.Revision++
@@ -28,12 +30,33 @@ func (g *Group) Add(declared Subscription) {
 	}
 }
 
+// arrivals returns the names of those new handlers of an ordered subscription that another one has or had.
+func (g *Group) arrivals(to Subscription, added ...Handler) (names []string) {
+	isOther := func(name string) bool { return name != to.Name }
+	for _, h := range added {
+		if to.Order != Unordered && slices.ContainsFunc(g.SubscribersOf(h.Name, time.Time{}), isOther) {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+// EndArrival records that some handlers of a subscription have no rows elsewhere that must go first.
+func (g *Group) EndArrival(subscriber string, handlers ...string) {
+	if s := g.Subscription(subscriber); s != nil {
+		s.Arriving = slices.DeleteFunc(s.Arriving, func(name string) bool { return slices.Contains(handlers, name) })
+	}
+}
+
 // Adopt is Add, after which the subscription also has the declared settings and names of handlers.
 func (g *Group) Adopt(declared Subscription) {
 	g.Add(declared)
 	s := g.Subscription(declared.Name)
 	if s.Order != declared.Order || s.BrokerRetry != declared.BrokerRetry {
 		g.Revision++
+	}
+	if declared.Order == Unordered {
+		s.Arriving = nil
 	}
 	s.Order = declared.Order
 	s.BrokerRetry = declared.BrokerRetry
@@ -66,6 +89,7 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 			if !runs && (hasMoved || followsInstances && isGone(s, h)) {
 				s.Handlers = slices.DeleteFunc(s.Handlers, func(other Handler) bool { return other == h })
 				g.remember(s.Name, h)
+				g.EndArrival(s.Name, h.Name)
 			}
 		}
 		hasOrder := func(r Subscription) bool { return r.Order == s.Order && r.BrokerRetry == s.BrokerRetry }

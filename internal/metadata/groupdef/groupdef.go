@@ -43,6 +43,9 @@ type Subscription struct {
 	Holds bool `json:"holds,omitempty"`
 	// MixedKeys means that unfinished rows may have the keys of another Order, or of another scope.
 	MixedKeys bool `json:"mixed_keys,omitempty"`
+	// Arriving lists the handlers that have come from another subscription, whose rows must move here before a
+	// receiver stores a new one. It is empty unless the subscription keeps an order.
+	Arriving []string `json:"arriving,omitempty"`
 	// Service is the DefaultGroupName of the program that has it.
 	Service string `json:"service,omitempty"`
 	// Unrelated has the arguments of subscribe.Unrelated.
@@ -125,6 +128,17 @@ func (g *Group) SubscribersOf(handler string, after time.Time) (names []string) 
 		}
 	}
 	return names
+}
+
+// Incumbent returns another subscription that must give up a handler before the given one may receive for it, or "".
+// Of two subscriptions with a handler, that is the one which has had it first.
+func (g *Group) Incumbent(subscriber, handler string) string {
+	for _, s := range g.Subscriptions {
+		if s.Name != subscriber && s.hasHandler(handler) && !slices.Contains(s.Arriving, handler) {
+			return s.Name
+		}
+	}
+	return ""
 }
 
 // Overlaps reports whether the subscription takes a topic, or any topic of a pattern. A nil one takes none.

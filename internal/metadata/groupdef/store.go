@@ -75,6 +75,7 @@ func (g *Group) Clone() *Group {
 	clone.Subscriptions = slices.Clone(g.Subscriptions)
 	for i, s := range g.Subscriptions {
 		clone.Subscriptions[i].Handlers = slices.Clone(s.Handlers)
+		clone.Subscriptions[i].Arriving = slices.Clone(s.Arriving)
 	}
 	return &clone
 }
