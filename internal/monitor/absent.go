@@ -23,7 +23,7 @@ func (r *Reporter) noteAbsent(groups groupdef.Groups, peers []operator.Instance)
 	var absent []operator.SubscriptionID
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		for _, s := range groups[name].Subscriptions {
-			if id := (operator.SubscriptionID{Group: name, Subscriber: s.Name}); !running[id] && !s.BrokerRetry {
+			if id := (operator.SubscriptionID{Group: name, Subscriber: s.Name}); !running[id] {
 				absent = append(absent, id)
 			}
 		}

@@ -47,7 +47,7 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 		own := g.ro.queues[queueKey{g.name, s.Name}]
 		for _, h := range s.Handlers {
 			d.hasMoves = d.hasMoves || len(stored.SubscribersOf(h.Name, time.Time{})) > 1
-			if s.BrokerRetry || own != nil && slices.Contains(own.Topics(), h.Topic) {
+			if own != nil && slices.Contains(own.Topics(), h.Topic) {
 				continue
 			}
 			lacking := lackingHandler{name: h.Name, relays: s.Relays, route: attempt.Route{

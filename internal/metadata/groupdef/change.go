@@ -52,7 +52,7 @@ func (g *Group) EndArrival(subscriber string, handlers ...string) {
 func (g *Group) Adopt(declared Subscription) {
 	g.Add(declared)
 	s := g.Subscription(declared.Name)
-	if s.Order != declared.Order || s.BrokerRetry != declared.BrokerRetry {
+	if s.Order != declared.Order {
 		g.Revision++
 	}
 	if declared.Order == Unordered {
@@ -92,10 +92,9 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 				g.EndArrival(s.Name, h.Name)
 			}
 		}
-		hasOrder := func(r Subscription) bool { return r.Order == s.Order && r.BrokerRetry == s.BrokerRetry }
+		hasOrder := func(r Subscription) bool { return r.Order == s.Order }
 		if len(variants) > 0 && !slices.ContainsFunc(variants, hasOrder) {
 			s.Order = variants[0].Order
-			s.BrokerRetry = variants[0].BrokerRetry
 			s.MixedKeys = true
 			g.Revision++
 		}

@@ -21,7 +21,7 @@ func (g *Group) CheckNames(p Program) error {
 	own := &Group{Subscriptions: p[g.Name]}
 	for _, s := range own.Subscriptions {
 		for _, stored := range g.Subscriptions {
-			hasNoRowsOfItsOwn := s.Relays || s.BrokerRetry || stored.Relays || stored.BrokerRetry
+			hasNoRowsOfItsOwn := s.Relays || stored.Relays
 			if hasNoRowsOfItsOwn || stored.Name == s.Name {
 				continue
 			}
@@ -43,6 +43,10 @@ func (g *Group) checkPair(own *Group, s, stored Subscription) error {
 			renamesHandler := g.isNew(s, h) && !own.Knows(old.Name)
 			unrelated := names(s.Unrelated, stored.Name, old.Name) || names(stored.Unrelated, s.Name, h.Name)
 			switch {
+			case renamesHandler && (s.BrokerRetry || stored.BrokerRetry):
+				return fmt.Errorf("subscription %s of group %s is new, and this program lacks the subscription %s, which also takes its messages, "+
+					"but with BrokerRetry only one of them would get each; keep the old name with subscribe.Name(%q), or give a different handler its own subscribe.Group",
+					h.Name, g.Name, old.Name, old.Name)
 			case unrelated:
 			case renamesOrder:
 				return fmt.Errorf("the order %s of group %s is new, and this program lacks the order %s, which has the same handler %s; "+

@@ -53,7 +53,7 @@ type Subscription struct {
 	// Relays is set for broadcasts, replies and the forwarder to shards. One row of a message serves all such
 	// subscriptions of a group.
 	Relays bool `json:"relays,omitempty"`
-	// BrokerRetry means that it has no rows.
+	// BrokerRetry means that it has rows only for the messages that an instance without it has received.
 	BrokerRetry bool `json:"broker_retry,omitempty"`
 }
 
@@ -92,7 +92,7 @@ func (g *Group) Subscription(name string) *Subscription {
 
 // Takes reports whether a message of the topic becomes a row of any subscription.
 func (g *Group) Takes(topic string) bool {
-	return slices.ContainsFunc(g.Subscriptions, func(s Subscription) bool { return !s.BrokerRetry && s.Overlaps(topic) })
+	return slices.ContainsFunc(g.Subscriptions, func(s Subscription) bool { return s.Overlaps(topic) })
 }
 
 // Topics returns the patterns of all subscriptions.
