@@ -158,7 +158,8 @@ func TestDefaultOrderIsForEachPublisher(t *testing.T) {
 			return seen.Handle(ctx, version)
 		}, subscribe.FailedRetryCount(10_000)))
 		for _, version := range []string{"2", "1"} {
-			publisher := harness.Start(t, newBus(t, open(nil)))
+			ownService := func(o *cap.Options) { o.DefaultGroupName = "publisher-" + version } // its name identifies a publisher
+			publisher := harness.StartBus(t, newStore(), open(nil), ownService)
 			harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, "order.placed", version, cap.WithKey("k")))
 			conflicts.Wait(t, 1)
 		}
