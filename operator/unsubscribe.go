@@ -59,7 +59,7 @@ func anyHas(instances []Instance, id SubscriptionID) bool {
 
 // RemoveOptions configure RemoveSubscription.
 type RemoveOptions struct {
-	// DryRun changes nothing, and reports what would be done. Defaults to false.
+	// DryRun changes nothing, and reports what would be done. It counts up to MostCounted messages. Defaults to false.
 	DryRun bool
 	// Progress is as in Bulk.
 	Progress Progress
@@ -70,6 +70,8 @@ type Removal struct {
 	// Result is that of giving up the waiting messages, so Done is their number.
 	Result
 
+	// More means that a dry run has stopped counting, so Done is a lower bound.
+	More bool `json:"more,omitempty"`
 	// Unbound lists the topics that no other subscription of the group has. A running instance removes their bindings
 	// within seconds, if its transport can.
 	Unbound []string `json:"unbound,omitempty"`
@@ -94,13 +96,17 @@ func (o *Operator) RemoveSubscription(ctx context.Context, id SubscriptionID, op
 		after.Remove(id.Subscriber)
 		r.Unbound = distinctNames(append(r.Unbound, after.Unneeded...))
 	}
-	var removal Result
-	if !opts.DryRun {
-		if removal, err = o.changeGroup(ctx, ActionRemoveSubscription, id.target(), func() error { return o.undefine(ctx, id, groups) }); err != nil {
-			return r, err
-		}
+	waiting := Filter{Box: Received, Group: id.Group, Subscriber: id.Subscriber}
+	if opts.DryRun {
+		r.Result, err = o.GiveUpMatching(ctx, waiting, Bulk{DryRun: true, Most: MostCounted, Progress: opts.Progress})
+		r.More = r.Done == MostCounted
+		return r, err
 	}
-	r.Result, err = o.GiveUpMatching(ctx, Filter{Box: Received, Group: id.Group, Subscriber: id.Subscriber}, Bulk{DryRun: opts.DryRun, Progress: opts.Progress})
+	removal, err := o.changeGroup(ctx, ActionRemoveSubscription, id.target(), func() error { return o.undefine(ctx, id, groups) })
+	if err != nil {
+		return r, err
+	}
+	r.Result, err = o.GiveUpMatching(ctx, waiting, Bulk{Progress: opts.Progress})
 	r.AuditError = cmp.Or(r.AuditError, removal.AuditError)
 	return r, err
 }

@@ -34,3 +34,11 @@ func TestHeldAndParkedMessagesAreReported(t *testing.T) {
 		t.Errorf("problems: %s", got)
 	}
 }
+
+func TestCountThatHasStoppedIsALowerBound(t *testing.T) {
+	t.Parallel()
+	c := change{noun: "message", lowerBound: true}
+	if got := c.describe(operator.MostCounted); got != "at least 10000 messages" {
+		t.Errorf("the count is described as %q", got)
+	}
+}

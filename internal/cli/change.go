@@ -38,6 +38,7 @@ type change struct {
 	all, dryRun, yes bool
 	overtaken        bool     // see operator.Bulk.ConfirmOvertaken
 	services         []string // those of several databases that the plan changes
+	lowerBound       bool     // the count has stopped at its limit
 }
 
 func (a *app) changeCommand(c *change, summary, example string) *cobra.Command {
@@ -217,6 +218,9 @@ func (c *change) describe(count int) string {
 	text := plural(count, strings.TrimSpace(c.stateNames()+" "+c.noun))
 	if c.defaults != nil && len(c.filter.States) == len(c.states) {
 		text = plural(count, c.noun)
+	}
+	if c.lowerBound {
+		text = "at least " + text
 	}
 	if len(c.services) > 0 {
 		text += " in " + strings.Join(c.services, ", ")

@@ -3,8 +3,10 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +19,7 @@ func (a *app) unsubscribeCommand() *cobra.Command {
 		Use: "unsubscribe GROUP SUBSCRIPTION", Short: "Remove a subscription that no instance has, and give up its waiting messages",
 		Args: cobra.ExactArgs(2), ValidArgsFunction: a.completeGroups, Example: "  gocap unsubscribe billing order.placed --dry-run",
 	}
-	cmd.Flags().BoolVar(&c.dryRun, "dry-run", false, "count the waiting messages, and change nothing")
+	cmd.Flags().BoolVar(&c.dryRun, "dry-run", false, fmt.Sprintf("count up to %d waiting messages, and change nothing", operator.MostCounted))
 	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "do not ask for confirmation")
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, args []string) error {
 		err := a.unsubscribe(ctx, db, c, operator.SubscriptionID{Group: args[0], Subscriber: args[1]})
@@ -38,15 +40,21 @@ func (a *app) unsubscribe(ctx context.Context, db database, c *change, id operat
 		if err != nil {
 			return err
 		}
+		c.lowerBound = counted.More
 		c.warning = "No more messages will be stored for subscription " + describeSubscription(id) + "."
 		if err := a.confirm(ctx, c, counted.Done); err != nil {
 			return err
 		}
 	}
-	removal, err := db.RemoveSubscription(ctx, id, operator.RemoveOptions{DryRun: c.dryRun})
+	opts := operator.RemoveOptions{DryRun: c.dryRun}
+	if !c.dryRun {
+		opts.Progress = a.progress(time.Second, func(done int) string { return fmt.Sprintf("Gave up %d…", done) })
+	}
+	removal, err := db.RemoveSubscription(ctx, id, opts)
 	if err != nil {
 		return err
 	}
+	c.lowerBound = removal.More
 	a.warnOfAuditError(removal.AuditError)
 	if a.json {
 		return a.printJSON(removal)
