@@ -48,6 +48,10 @@ func matchWords(pattern, topic []string) bool {
 
 // IsPattern reports whether a topic to subscribe to has a wildcard word.
 func IsPattern(topic string) bool {
+	// A receiver asks this for each message and subscription, and most topics have no such character.
+	if !strings.Contains(topic, "*") && !strings.Contains(topic, "#") {
+		return false
+	}
 	for word := range strings.SplitSeq(topic, ".") {
 		if word == "*" || word == "#" {
 			return true
