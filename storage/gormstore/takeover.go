@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"slices"
+	"sync"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -253,23 +254,26 @@ func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.
 // withSubscribers expands each pair to the group's subscribers that no live member
 // serves.
 func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q storage.Query, pairs []dialect.QueueOwner) ([]dialect.QueueOwner, error) {
-	if len(pairs) == 0 {
-		return nil, nil
-	}
 	var out []dialect.QueueOwner
-	served, err := m.served(ctx, db, q)
-	if err != nil {
-		return nil, err
-	}
+	// It takes a statement for each member and group, and a backlog usually has only spared subscriptions.
+	readServed := sync.OnceValues(func() (map[subscription]bool, error) { return m.served(ctx, db, q) })
 	for _, p := range pairs {
-		names, err := m.s.d.Subscribers(ctx, db, m.version, q.Lanes[p.Lane].Group, p.Owner)
+		group := q.Lanes[p.Lane].Group
+		names, err := m.s.d.Subscribers(ctx, db, m.version, group, p.Owner)
 		if err != nil {
 			return nil, err
 		}
 		for _, p.Subscriber = range names {
-			busy := served[subscription{q.Lanes[p.Lane].Group, p.Subscriber}]
+			if slices.Contains(q.Spared, storage.SubscriptionName{Group: group, Subscriber: p.Subscriber}) {
+				continue
+			}
+			served, err := readServed()
+			if err != nil {
+				return nil, err
+			}
+			busy := served[subscription{group, p.Subscriber}]
 			if !busy && p.Subscriber != "" {
-				if busy, err = m.keysServed(ctx, db, q.Lanes[p.Lane].Group, p.Subscriber); err != nil {
+				if busy, err = m.keysServed(ctx, db, group, p.Subscriber); err != nil {
 					return nil, err
 				}
 			}
@@ -284,7 +288,7 @@ func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q stor
 type subscription struct{ group, subscriber string }
 
 // served finds the subscriptions that another live member works on: it owns
-// unfinished rows of them, without a key. It adds those that q spares.
+// unfinished rows of them, without a key.
 func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query) (map[subscription]bool, error) {
 	numbers, err := dialect.ReadAll[int64](ctx, db, m.s.d.OtherOwners(m.box, m.version, m.owner))
 	if err != nil {
@@ -301,9 +305,6 @@ func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query
 				found[subscription{queue.Group, name}] = name != ""
 			}
 		}
-	}
-	for _, s := range q.Spared {
-		found[subscription{s.Group, s.Subscriber}] = true
 	}
 	return found, nil
 }
