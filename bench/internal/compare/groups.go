@@ -14,7 +14,9 @@ import (
 // program is the shape of a service whose subscriptions each have a topic of their own.
 type program struct{ subscriptions, groups int }
 
-func (p program) String() string { return fmt.Sprintf("%d in %d groups", p.subscriptions, p.groups) }
+func (p program) String() string {
+	return fmt.Sprintf("subscriptions: %d, groups: %d", p.subscriptions, p.groups)
+}
 
 // largeProgram has 200 subscriptions in 20 groups, except in a smoke run.
 func largeProgram(o options) program {
@@ -24,15 +26,16 @@ func largeProgram(o options) program {
 	return program{subscriptions: 200, groups: 20}
 }
 
+func (s *site) numberedGroup(i int) string { return s.group() + "_" + strconv.Itoa(i) }
+
 // subscriptionsOf returns the subscriptions of a program and their topics. Their handlers count in t.
 func (s *service) subscriptionsOf(p program, t *tally) (subs []subscribe.Subscription, topics []string) {
-	groupOf := func(i int) string { return s.group() + "_" + strconv.Itoa(i%p.groups) }
 	for i := range p.groups {
-		s.removeQueue(groupOf(i)+".v1", s.name)
+		s.removeQueue(s.numberedGroup(i)+".v1", s.name)
 	}
 	for i := range p.subscriptions {
 		topics = append(topics, "topic."+strconv.Itoa(i))
-		subs = append(subs, subscribe.To(topics[i], sleeping(0, t), subscribe.Group(groupOf(i))))
+		subs = append(subs, subscribe.To(topics[i], sleeping(0, t), subscribe.Group(s.numberedGroup(i%p.groups))))
 	}
 	return subs, topics
 }
@@ -69,7 +72,7 @@ func startInFleet(o options) []scenario {
 	if o.smoke {
 		instances = 2
 	}
-	name := fmt.Sprintf("%s, beside %d", largeProgram(o), instances)
+	name := fmt.Sprintf("%s, instances: %d", largeProgram(o), instances)
 	return onRabbit(o, "start", 1, variant{name, 0, workload(func(ctx context.Context, s *service) (measure, error) {
 		subs, _ := s.subscriptionsOf(largeProgram(o), newTally(0))
 		statements, err := s.countStatements()
@@ -85,7 +88,7 @@ func startInFleet(o options) []scenario {
 		}
 		m.figures = map[string]float64{}
 		start := func(name string, subs ...subscribe.Subscription) error {
-			statements, err := s.countStatements()
+			statements, err := s.countStatements() // The new instance gets a pool of its own.
 			if err != nil {
 				return err
 			}
@@ -96,7 +99,7 @@ func startInFleet(o options) []scenario {
 		if err := start("Start", subs...); err != nil {
 			return measure{}, err
 		}
-		added := subscribe.To("added", nothing, subscribe.Group(s.group()+"_0"))
+		added := subscribe.To("added", nothing, subscribe.Group(s.numberedGroup(0)))
 		return m, start("Start with a new subscription", append(subs, added)...)
 	})})
 }

@@ -121,43 +121,63 @@ func blockedKeys(o options) []scenario {
 	})})
 }
 
-// absentSubscription times the operator's views of a subscription that has a backlog and no instance, and then its return.
+// absentName is that of the subscription without an instance.
+const absentName = "absent"
+
+// leaveBacklog leaves an instance running whose group also has another subscription, and fills the backlog of that one.
+func (s *service) leaveBacklog(ctx context.Context, keys int, running, absent subscribe.Subscription) error {
+	if err := s.addInstances(ctx, 1, running, absent); err != nil {
+		return err
+	}
+	if err := errors.Join(s.bus.Stop(ctx), s.addInstances(ctx, 1, running)); err != nil {
+		return err
+	}
+	if err := s.fillInbox(ctx, keys, "true"); err != nil {
+		return err
+	}
+	return rest(ctx, s.scaled(metadata.SyncInterval)) // Health learns of the absence in that time.
+}
+
+// absentSubscription times the operator's views of a subscription that has a backlog and no instance. It then
+// measures the first tenth of that backlog after the subscription has returned.
 func absentSubscription(o options) []scenario {
-	over := func(keys int) setup {
+	returning := func(keys int) setup {
 		return workload(func(ctx context.Context, s *service) (measure, error) {
 			t := newTally(s.messages)
-			stays := subscribe.To("other", nothing)
-			returns := subscribe.To(topic, sleeping(0, t), subscribe.Name("returns"))
-			if err := s.addInstances(ctx, 1, stays, returns); err != nil {
+			running := subscribe.To("other", nothing)
+			absent := subscribe.To(topic, sleeping(0, t), subscribe.Name(absentName))
+			if err := s.leaveBacklog(ctx, keys, running, absent); err != nil {
 				return measure{}, err
 			}
-			if err := errors.Join(s.bus.Stop(ctx), s.addInstances(ctx, 1, stays)); err != nil {
-				return measure{}, err
-			}
-			if err := s.fillInbox(ctx, keys, "true"); err != nil {
-				return measure{}, err
-			}
-			if err := rest(ctx, s.scaled(metadata.SyncInterval)); err != nil { // Health learns of the absence in that time.
-				return measure{}, err
-			}
-			figures, err := s.inspect(ctx, s.command(ctx, "unsubscribe", s.group(), "returns", "--dry-run"))
+			figures, err := s.inspect(ctx, s.command(ctx, "unsubscribe", s.group(), absentName, "--dry-run"))
 			if err != nil {
 				return measure{}, err
 			}
-			hasHandled := func(n int) func() error {
+			awaitHandled := func(n int) func() error {
 				return func() error {
 					return until(ctx, func() (bool, error) { return s.messages-int(t.left.Load()) >= n, nil })
 				}
 			}
-			start := func() error { return s.addInstances(ctx, 1, stays, returns) }
-			if err := timeSteps(figures, step{"Start", start}, step{"the first handler", hasHandled(1)}); err != nil {
+			start := func() error { return s.addInstances(ctx, 1, running, absent) }
+			if err := timeSteps(figures, step{"Start", start}, step{"the first handler after Start", awaitHandled(1)}); err != nil {
 				return measure{}, err
 			}
 			firstTenth := s.messages / 10
-			m, err := timed(firstTenth, hasHandled(firstTenth))
+			m, err := timed(firstTenth, awaitHandled(firstTenth))
 			m.figures = figures
 			return m, err
 		})
 	}
-	return onRabbit(o, "absent subscription", 1, variant{"without keys", 1_000_000, over(0)}, variant{"10,000 keys", 1_000_000, over(10_000)})
+	return onRabbit(o, "absent subscription", 1, variant{"without keys", 1_000_000, returning(0)}, variant{"10,000 keys", 1_000_000, returning(10_000)})
+}
+
+// removedSubscription measures how fast "gocap unsubscribe" gives up such a backlog.
+func removedSubscription(o options) []scenario {
+	return onRabbit(o, "removed subscription", 1, variant{"gocap", 200_000, workload(func(ctx context.Context, s *service) (measure, error) {
+		absent := subscribe.To(topic, nothing, subscribe.Name(absentName))
+		if err := s.leaveBacklog(ctx, 0, subscribe.To("other", nothing), absent); err != nil {
+			return measure{}, err
+		}
+		return timed(s.messages, s.command(ctx, "unsubscribe", s.group(), absentName, "--yes").do)
+	})})
 }
