@@ -223,3 +223,18 @@ func TestRolloutOutOfASharedOrderOvertakesNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestOrderReceivesWhileAHandlerLeavesItForUnordered(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		before := j.products(subscribe.OrderedWith("products"))
+		first := s.start(nil, before...)
+		s.start(nil, j.products()[0], j.products(subscribe.Unordered())[1])
+		s.start(nil, before...)
+		s.must(first.Stop(s.Context()))
+		s.deliver("k", lifecycles(0, 2)...)
+		pass(time.Minute)
+		s.wantCalls(&j, lifecycles(0, 2)...)
+	})
+}

@@ -133,12 +133,19 @@ func (g *Group) SubscribersOf(handler string, after time.Time) (names []string) 
 // Incumbent returns another subscription that must give up a handler before the given one may receive for it, or "".
 // Of two subscriptions with a handler, that is the one which has had it first.
 func (g *Group) Incumbent(subscriber, handler string) string {
+	arrives := g.Subscription(subscriber).Awaits(handler)
 	for _, s := range g.Subscriptions {
-		if s.Name != subscriber && s.hasHandler(handler) && !slices.Contains(s.Arriving, handler) {
+		cameFirst := !s.Awaits(handler) && (s.Order != Unordered || arrives) // an unordered one marks no arrival
+		if s.Name != subscriber && s.hasHandler(handler) && cameFirst {
 			return s.Name
 		}
 	}
 	return ""
+}
+
+// Awaits reports whether a handler is arriving in the subscription. A nil one awaits none.
+func (s *Subscription) Awaits(handler string) bool {
+	return s != nil && slices.Contains(s.Arriving, handler)
 }
 
 // Overlaps reports whether the subscription takes a topic, or any topic of a pattern. A nil one takes none.
