@@ -85,14 +85,16 @@ func (r *Reporter) followInstances(ctx context.Context, group string, stored *gr
 	isGone := func(s *groupdef.Subscription, h groupdef.Handler) bool {
 		syncs := missed[topicOf{operator.SubscriptionID{Group: group, Subscriber: s.Name}, h.Topic}]
 		inOrder := s.SharesOrder() || s.Order == groupdef.Sequential
-		return r.reconciling.unsteady == 0 && (syncs > patientSyncs || syncs > 0 && !inOrder)
+		return syncs > patientSyncs || syncs > 0 && !inOrder
 	}
 	follow := func(g *groupdef.Group, peers []operator.Instance) {
 		for _, own := range r.program[group] { // others take them away while this instance cannot report
 			g.Add(own)
 		}
 		addReported(g, peers)
-		g.Narrow(r.runningIn(group, peers), isGone)
+		if r.reconciling.unsteady == 0 {
+			g.Narrow(r.runningIn(group, peers), isGone)
+		}
 	}
 	draft := stored.Clone()
 	follow(draft, peers)

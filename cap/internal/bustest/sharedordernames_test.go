@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -236,5 +238,35 @@ func TestOrderReceivesWhileAHandlerLeavesItForUnordered(t *testing.T) {
 		s.deliver("k", lifecycles(0, 2)...)
 		pass(time.Minute)
 		s.wantCalls(&j, lifecycles(0, 2)...)
+	})
+}
+
+func TestDatabaseOutageDoesNotEndARolloutOutOfAnOrder(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		var oldIsCutOff, nextIsCutOff atomic.Bool
+		unless := func(isCutOff *atomic.Bool) func(*cap.Options) {
+			hooks := faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
+				if isCutOff.Load() {
+					return errors.New("connection refused")
+				}
+				return nil
+			}}
+			return func(o *cap.Options) { o.Storage = faultstore.Wrap(s.store, hooks) }
+		}
+		s.start(unless(&oldIsCutOff), j.products(subscribe.OrderedWith("products"))...)
+		next := s.start(unless(&nextIsCutOff), j.products()...)
+		oldIsCutOff.Store(true)
+		nextIsCutOff.Store(true)
+		pass(5 * time.Minute)
+		nextIsCutOff.Store(false)
+		pass(15 * time.Second)
+		oldIsCutOff.Store(false)
+		pass(2 * time.Minute)
+		s.deliver("k", lifecycles(0, 5)...)
+		pass(time.Minute)
+		s.wantCalls(&j, lifecycles(0, 5)...)
+		wantText(s, next.Health(s.Context()).Notes, "finish the rollout")
 	})
 }
