@@ -270,3 +270,28 @@ func TestDatabaseOutageDoesNotEndARolloutOutOfAnOrder(t *testing.T) {
 		wantText(s, next.Health(s.Context()).Notes, "finish the rollout")
 	})
 }
+
+func TestRollbackBeforeTheRowsHaveMovedOvertakesNothing(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		before := j.products(subscribe.OrderedWith("products"))
+		texts := slices.DeleteFunc(lifecycles(0, 40), func(text string) bool { return text[0] == 'd' })
+		first := s.start(nil, before...)
+		s.deliver("k", texts[:35]...)
+		_, err := s.operator.Pause(s.Context(), "test", operator.PauseOptions{})
+		s.must(err)
+		next := s.start(nil, j.products()...)
+		s.must(first.Stop(s.Context()))
+		pass(15 * time.Second)
+		s.start(nil, before...)
+		pass(15 * time.Second)
+		_, err = s.operator.Resume(s.Context(), "test")
+		s.must(err)
+		pass(10 * time.Second)
+		s.deliver("k", texts[35:]...)
+		pass(time.Minute)
+		s.wantCalls(&j, texts...)
+		wantText(s, next.Health(s.Context()).Notes, "finish the rollout")
+	})
+}
