@@ -34,11 +34,8 @@ func (rt *Runner) infoOf(r *engine.Row, m *transport.Message) Info {
 }
 
 func (r *Route) maxAttempts() int {
-	switch {
-	case r.Announce != nil: // its Policy is that of the announcement
+	if r.Announce != nil { // its Policy is that of the announcement
 		return 1
-	case r.Retry != nil:
-		return r.Retry.Attempts
 	}
 	return r.Policy.Count
 }
