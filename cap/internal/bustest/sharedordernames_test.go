@@ -295,3 +295,21 @@ func TestRollbackBeforeTheRowsHaveMovedOvertakesNothing(t *testing.T) {
 		wantText(s, next.Health(s.Context()).Notes, "finish the rollout")
 	})
 }
+
+func TestAnotherRoleOvertakesNothingInARolloutOutOfASharedOrder(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		texts := slices.DeleteFunc(lifecycles(0, 40), func(text string) bool { return text[0] == 'd' })
+		audit := subscribe.To("#", new(journal).handle)
+		s.start(nil, audit) // the oldest receiver gets every message
+		old := s.start(nil, append(j.products(subscribe.OrderedWith("products")), audit)...)
+		s.deliver("k", texts[:35]...)
+		s.start(nil, append(j.products(), audit)...)
+		s.deliver("k", texts[35:]...)
+		pass(10 * time.Second)
+		s.must(old.Stop(s.Context()))
+		pass(3 * time.Minute)
+		s.wantCalls(&j, texts...)
+	})
+}
