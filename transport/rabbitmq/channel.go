@@ -68,6 +68,12 @@ func (l *confirmChannel) publish(ctx context.Context, window []*outgoing) {
 	})
 	defer stop()
 	defer close(written)
+	l.conn.out.cork()
+	defer func() {
+		if l.conn.out.uncork() != nil {
+			l.loseConnection()
+		}
+	}()
 	for i, o := range window {
 		if ctx.Err() != nil {
 			return
@@ -83,13 +89,18 @@ func (l *confirmChannel) publish(ctx context.Context, window []*outgoing) {
 			// Not the message's fault, which was checked: either the broker has
 			// closed the channel, or the connection is gone.
 			if !errors.Is(err, amqp091.ErrClosed) {
-				l.lost = true
-				l.conn.kill()
+				l.loseConnection()
 			}
 			return
 		}
 		o.confirm = dc
 	}
+}
+
+// loseConnection is called after a write has failed.
+func (l *confirmChannel) loseConnection() {
+	l.lost = true
+	l.conn.kill()
 }
 
 func (l *confirmChannel) await(ctx context.Context, window []*outgoing, timeout time.Duration) {

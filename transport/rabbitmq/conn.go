@@ -43,6 +43,7 @@ type conn struct {
 	*amqp091.Connection
 
 	raw     net.Conn
+	out     *corkable              // above any encryption
 	blocked atomic.Pointer[string] // the broker's reason; nil: it takes messages
 	// done is closed when the connection is and its watcher has finished.
 	done chan struct{}
@@ -116,14 +117,16 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 			return co.raw, err
 		}
 		if secured == nil {
-			return newGuard(co.raw, ownFrameMax(cfg)), nil
+			co.out = newCorkable(co.raw)
+			return newGuard(co.out, ownFrameMax(cfg)), nil
 		}
 		client := tls.Client(co.raw, secured)
 		if err := client.HandshakeContext(ctx); err != nil {
 			_ = nc.Close()
 			return nil, err
 		}
-		return newGuard(client, ownFrameMax(cfg)), nil
+		co.out = newCorkable(client)
+		return newGuard(co.out, ownFrameMax(cfg)), nil
 	}
 	co.Connection, err = amqp091.DialConfig(address.String(), cfg)
 	if !stop() && err == nil { // ctx has ended meanwhile

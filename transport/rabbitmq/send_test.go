@@ -1,10 +1,13 @@
 package rabbitmq_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
@@ -12,6 +15,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -53,6 +57,55 @@ func TestManyUnroutable(t *testing.T) {
 		}
 	}
 	c.nextAcked()
+}
+
+// watchedConn calls beforeWrite, and writes only if that returns nil.
+type watchedConn struct {
+	net.Conn
+
+	beforeWrite func([]byte) error
+}
+
+func (c watchedConn) Write(p []byte) (int, error) {
+	if err := c.beforeWrite(p); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(p)
+}
+
+func TestMessagesOfASendShareAWriteAndItsFailure(t *testing.T) {
+	t.Parallel()
+	const body = "in one write"
+	var writes atomic.Int64
+	beforeWrite := func(p []byte) error {
+		if bytes.Contains(p, []byte(body)) && writes.Add(1) == 1 {
+			return errors.New("planned")
+		}
+		return nil
+	}
+	dial := func(network, addr string) (net.Conn, error) {
+		c, err := (&net.Dialer{}).DialContext(t.Context(), network, addr)
+		return watchedConn{c, beforeWrite}, err
+	}
+	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Connection: wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{Dial: dial}}}})
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}})
+	msgs := make([]*transport.Message, 20)
+	for i := range msgs {
+		msgs[i] = message("a", body)
+	}
+	for _, err := range tr.Send(t.Context(), msgs) {
+		wantError(t, err, transport.ErrUnavailable, "the connection was lost")
+	}
+	testwait.Eventually(t, "the transport has a new connection", func() bool { return tr.Check(t.Context()) == nil })
+	stored(t, tr.Send(t.Context(), msgs))
+	for _, want := range msgs {
+		if got := c.nextAcked(); got.ID != want.ID {
+			t.Fatalf("message %s has arrived, want %s", got.ID, want.ID)
+		}
+	}
+	if got := writes.Load(); got != 2 {
+		t.Errorf("two calls of Send made %d writes", got)
+	}
 }
 
 // TestUnroutableGoesOutWhenTheQueueIsThere is what the engine relies on.
