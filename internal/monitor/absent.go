@@ -20,24 +20,24 @@ func (r *Reporter) noteAbsent(groups groupdef.Groups, peers []operator.Instance)
 			running[s.ID()] = true
 		}
 	}
-	var absent []operator.SubscriptionID
+	var absent []storage.SubscriptionName
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		for _, s := range groups[name].Subscriptions {
 			if id := (operator.SubscriptionID{Group: name, Subscriber: s.Name}); !running[id] {
-				absent = append(absent, id)
+				absent = append(absent, storage.SubscriptionName(id))
 			}
 		}
 	}
-	r.absent.Store(&absent)
+	r.e.Consumer.Rollout().SetAbsent(groups, absent)
 }
 
 // absentNotes describes the backlog of each subscription that has no instance. e may be nil.
 func (m *Monitor) absentNotes(ctx context.Context, e *Engines) (notes []string, _ error) {
-	if e == nil || e.reporter.absent.Load() == nil || len(*e.reporter.absent.Load()) == 0 {
+	if e == nil || len(e.Consumer.Rollout().Absent()) == 0 {
 		return nil, nil
 	}
 	waiting, err := m.Options.Storage.WaitingBySubscription(ctx, m.Options.Version)
-	absent := slices.DeleteFunc(slices.Clone(*e.reporter.absent.Load()), func(id operator.SubscriptionID) bool {
+	absent := slices.DeleteFunc(slices.Clone(e.Consumer.Rollout().Absent()), func(id storage.SubscriptionName) bool {
 		return !slices.ContainsFunc(waiting, func(w storage.SubscriptionWaiting) bool { return w.Group == id.Group && w.Subscriber == id.Subscriber })
 	})
 	if err != nil || len(absent) == 0 {
@@ -54,14 +54,14 @@ func (m *Monitor) absentNotes(ctx context.Context, e *Engines) (notes []string, 
 	return notes, nil
 }
 
-func backlogIn(counts storage.Counts, id operator.SubscriptionID) string {
+func backlogIn(counts storage.Counts, id storage.SubscriptionName) string {
 	rows := 0
 	for _, l := range counts.Lines {
 		if l.Group == id.Group && l.Subscriber == id.Subscriber && (l.State == storage.StateScheduled || l.State == storage.StateRetrying) {
 			rows += l.Rows
 		}
 	}
-	if slices.Contains(counts.Crowded, storage.SubscriptionName(id)) || slices.Contains(counts.Crowded, storage.SubscriptionName{}) {
+	if slices.Contains(counts.Crowded, id) || slices.Contains(counts.Crowded, storage.SubscriptionName{}) {
 		return fmt.Sprintf("%d or more", rows)
 	}
 	return strconv.Itoa(rows)

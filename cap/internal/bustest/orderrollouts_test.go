@@ -51,6 +51,9 @@ type instanceOfRelease struct {
 func (r *rollouts) run() {
 	topics := []string{"a", "b", "c"}
 	releases := [][]subscribe.Subscription{r.newRelease(topics), r.newRelease(topics)}
+	if hasOtherRole := r.random.IntN(2) == 0; hasOtherRole { // as the oldest receiver, it gets every message
+		r.start(quiet, subscribe.To("web", new(journal).handle))
+	}
 	r.startOne(releases, 0)
 	var texts []string
 	for n := range 120 {
@@ -102,8 +105,9 @@ func (r *rollouts) newRelease(topics []string) (subs []subscribe.Subscription) {
 	return subs
 }
 
+func quiet(o *cap.Options) { o.Logger = slog.New(slog.DiscardHandler) }
+
 func (r *rollouts) startOne(releases [][]subscribe.Subscription, release int) {
-	quiet := func(o *cap.Options) { o.Logger = slog.New(slog.DiscardHandler) }
 	r.running = append(r.running, &instanceOfRelease{r.start(quiet, releases[release]...), release})
 }
 

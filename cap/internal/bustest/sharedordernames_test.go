@@ -313,3 +313,24 @@ func TestAnotherRoleOvertakesNothingInARolloutOutOfASharedOrder(t *testing.T) {
 		s.wantCalls(&j, texts...)
 	})
 }
+
+func TestAnotherRoleReceivesWhileAnArrivingHandlerHasNoInstance(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, audited journal
+		audit := subscribe.To("#", audited.handle)
+		web := s.start(nil, audit)
+		old := s.start(nil, append(j.products(subscribe.OrderedWith("products")), audit)...)
+		next := s.start(nil, append(j.products(), audit)...)
+		s.deliver("k", "deleted 1")
+		pass(10 * time.Second)
+		s.wantCalls(&audited, "deleted 1")
+		wantText(s, web.Health(s.Context()).Notes, "finish the rollout")
+
+		s.must(next.Stop(s.Context()))
+		s.must(old.Stop(s.Context()))
+		s.deliver("k", "deleted 2")
+		pass(time.Minute)
+		s.wantCalls(&audited, "deleted 2")
+	})
+}

@@ -16,7 +16,7 @@ import (
 type definition struct {
 	*groupdef.Group
 
-	// lacking has the handlers that this instance lacks. Those in shared orders come last.
+	// lacking has the handlers that this instance lacks. Those in shared orders come late, and arriving ones last.
 	lacking []lackingHandler
 	// hasMoves is true if a handler is or was in more than one subscription.
 	hasMoves bool
@@ -42,7 +42,7 @@ func (g *Group) defined() *definition {
 
 func (g *Group) compare(stored *groupdef.Group) *definition {
 	d := &definition{Group: stored}
-	var inOrders []lackingHandler
+	var inOrders, arriving []lackingHandler
 	for _, s := range stored.Subscriptions {
 		own := g.ro.queues[queueKey{g.name, s.Name}]
 		for _, h := range s.Handlers {
@@ -54,14 +54,17 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 				Name: s.Name, Topic: h.Topic, Holds: s.Holds,
 				Ordered: s.Order != groupdef.Unordered, DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
 			}}
-			if s.SharesOrder() {
+			switch {
+			case s.Awaits(h.Name):
+				arriving = append(arriving, lacking)
+			case s.SharesOrder():
 				inOrders = append(inOrders, lacking)
-			} else {
+			default:
 				d.lacking = append(d.lacking, lacking)
 			}
 		}
 	}
-	d.lacking = append(d.lacking, inOrders...)
+	d.lacking = slices.Concat(d.lacking, inOrders, arriving)
 	return d
 }
 

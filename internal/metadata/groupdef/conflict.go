@@ -41,12 +41,14 @@ func (g *Group) checkPair(own *Group, s, stored Subscription) error {
 			}
 			renamesOrder := h.Name == old.Name && s.SharesOrder() && stored.SharesOrder() && !g.Knows(s.Name) && own.Subscription(stored.Name) == nil
 			renamesHandler := g.isNew(s, h) && !own.Knows(old.Name)
+			splitsMessages := (s.BrokerRetry || stored.BrokerRetry) && !own.Knows(old.Name) && !g.hasHad(s.Name, h.Topic)
 			unrelated := names(s.Unrelated, stored.Name, old.Name) || names(stored.Unrelated, s.Name, h.Name)
 			switch {
-			case renamesHandler && (s.BrokerRetry || stored.BrokerRetry):
-				return fmt.Errorf("subscription %s of group %s is new, and this program lacks the subscription %s, which also takes its messages, "+
-					"but with BrokerRetry only one of them would get each; keep the old name with subscribe.Name(%q), or give a different handler its own subscribe.Group",
-					h.Name, g.Name, old.Name, old.Name)
+			case splitsMessages:
+				return fmt.Errorf("topic %s of subscription %s in group %s is new, and this program lacks the subscription %s, which also takes its messages, "+
+					"but with BrokerRetry only one of them would get each; keep the old name with subscribe.Name(%q), give a different handler its own subscribe.Group, "+
+					"or first remove that subscription (docs/deploying.md#removing-a-subscription)",
+					h.Topic, h.Name, g.Name, old.Name, old.Name)
 			case unrelated:
 			case renamesOrder:
 				return fmt.Errorf("the order %s of group %s is new, and this program lacks the order %s, which has the same handler %s; "+
@@ -68,6 +70,13 @@ func (g *Group) checkPair(own *Group, s, stored Subscription) error {
 func (g *Group) isNew(s Subscription, h Handler) bool {
 	stored := g.Subscription(s.Name)
 	return !g.Knows(h.Name) && (stored == nil || stored.indexOfTopic(h.Topic) < 0)
+}
+
+// hasHad reports whether a subscription has or had exactly this topic or pattern.
+func (g *Group) hasHad(subscriber, topic string) bool {
+	s := g.Subscription(subscriber)
+	had := func(f Former) bool { return f.Subscriber == subscriber && f.Topic == topic }
+	return s != nil && s.indexOfTopic(topic) >= 0 || slices.ContainsFunc(g.Former, had)
 }
 
 func names(unrelated []string, subscription, handler string) bool {

@@ -1,0 +1,62 @@
+package rollout
+
+import (
+	"context"
+	"slices"
+
+	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/storage"
+)
+
+// While a handler arrives in another subscription, only the instances that have it know where its next row belongs.
+// The other roles of its group leave the receiving to them.
+
+// absence lists the subscriptions that no instance has had after some definitions were read.
+type absence struct {
+	groups        groupdef.Groups
+	subscriptions []storage.SubscriptionName
+}
+
+// SetAbsent says which subscriptions of the definitions have no instance.
+func (ro *Rollout) SetAbsent(groups groupdef.Groups, subscriptions []storage.SubscriptionName) {
+	ro.absent.Store(&absence{groups, subscriptions})
+}
+
+// Absent returns the subscriptions of the last SetAbsent, which must not be changed.
+func (ro *Rollout) Absent() []storage.SubscriptionName {
+	if a := ro.absent.Load(); a != nil {
+		return a.subscriptions
+	}
+	return nil
+}
+
+// isAbsent reports false if an instance has started since SetAbsent.
+func (g *Group) isAbsent(d *groupdef.Group, subscriber string) bool {
+	a := g.ro.absent.Load()
+	return a != nil && a.groups.Of(g.name).Starter == d.Starter &&
+		slices.Contains(a.subscriptions, storage.SubscriptionName{Group: g.name, Subscriber: subscriber})
+}
+
+// OthersArrive reports whether a running instance has yet to move the rows of a handler that this one lacks.
+func (g *Group) OthersArrive() bool {
+	d := g.defined()
+	isLacking := func(handler string) bool {
+		return g.ro.queues[queueKey{g.name, handler}] == nil && !g.isFormerName(handler)
+	}
+	return d.hasMoves && slices.ContainsFunc(d.Subscriptions, func(s groupdef.Subscription) bool {
+		return slices.ContainsFunc(s.Arriving, isLacking) && !g.isAbsent(d.Group, s.Name)
+	})
+}
+
+// AwaitOthers returns when OthersArrive is false, or with the error of ctx.
+func (g *Group) AwaitOthers(ctx context.Context) error {
+	if !g.OthersArrive() {
+		return nil
+	}
+	defer g.host.BeginWait("a handler of another role is joining or leaving an order; finish the rollout")()
+	for g.OthersArrive() && backoff.Sleep(ctx, groupdef.MaxAge) {
+		_ = g.ro.readDefinitions(ctx) // after an error, the wait continues
+	}
+	return ctx.Err()
+}
