@@ -9,10 +9,13 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -101,4 +104,30 @@ func TestLongFirstStatementBehindPgpool(t *testing.T) {
 	if calls.Load() != 1 {
 		t.Errorf("%d calls", calls.Load())
 	}
+}
+
+// PgBouncer ignores a cancel request once its client has disconnected, and the statement would keep its locks.
+func TestCancelledStatementBehindASavepointEndsOnTheServer(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(s *site) {
+		s.start()
+		sleeps := func() (found bool) {
+			const text = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep')"
+			harness.Must(s.T, s.store.DB().Raw(text).Scan(&found).Error)
+			return found
+		}
+		ctx, cancel := context.WithCancel(s.Context())
+		defer cancel()
+		result := make(chan error, 1)
+		go func() {
+			result <- s.bus.InTx(ctx, func(ctx context.Context, _ cap.Tx) error {
+				return s.gorm.WithContext(ctx).Table("items").Create(map[string]any{"n": gorm.Expr("(SELECT 1 FROM pg_sleep(?))", 3600)}).Error
+			})
+		}()
+		testwait.Eventually(s.T, "the statement runs", sleeps)
+		cancel()
+		s.refused("the transaction", <-result, context.Canceled.Error())
+		testwait.Eventually(s.T, "the statement has ended", func() bool { return !sleeps() })
+		s.commits("next", func(ctx context.Context) error { return insert(ctx, s.sql, 1) }, 1)
+	}, "tapped exec pgbouncer pipelined")
 }
