@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"gorm.io/gorm"
 
@@ -19,6 +20,9 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/pgxstore"
+	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -75,6 +79,42 @@ func TestWhichStatementsAreSentTogether(t *testing.T) {
 		harness.Must(s.T, err)
 		harness.Must(s.T, errors.Join(conn.Raw(func(raw any) error { return raw.(*stdlib.Conn).Ping(s.Context()) }), conn.Close()))
 	}, slices.Sorted(maps.Keys(kinds))...)
+}
+
+// These transactions run on the connections of a pool with pgxstore.Configure, but pgxstore has not begun them.
+func TestSQLTxOnAConfiguredPoolDefersNothing(t *testing.T) {
+	t.Parallel()
+	for name, open := range map[string]func(*testing.T, *pgxpool.Pool) *gormstore.Store{
+		"PipeliningOff": func(_ *testing.T, pool *pgxpool.Pool) *gormstore.Store {
+			return pgxstore.New(pool, pgxstore.Config{PipeliningOff: true})
+		},
+		"OpenDB": func(t *testing.T, pool *pgxpool.Pool) *gormstore.Store {
+			t.Helper()
+			db := stdlib.OpenDBFromPool(pool)
+			t.Cleanup(func() { harness.Must(t, db.Close()) })
+			db.SetMaxOpenConns(int(pool.Config().MaxConns))
+			store, err := postgres.OpenDB(db, gormstore.Config{})
+			harness.Must(t, err)
+			return store
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := &site{T: t, tap: wiretap{t: t}}
+			s.store = open(t, newTappedPool(t, harness.NewPostgres(t), &s.tap, pgxstore.Configure))
+			s.prepare()
+			s.start()
+			write := func(ctx context.Context, n int) error { return s.gorm.WithContext(ctx).Create(&item{n}).Error }
+			s.commits("handler", func(ctx context.Context) error { return write(ctx, 1) }, 1)
+			harness.Must(t, s.store.DB().Transaction(func(tx *gorm.DB) error {
+				return s.bus.JoinTx(cap.ContextWithTx(s.Context(), tx), func(ctx context.Context, _ cap.Tx) error { return write(ctx, 2) })
+			}))
+			s.expect("joined", "", 2)
+			if !s.tap.sentTogether("SAVEPOINT") || s.tap.sentTogether("SAVEPOINT", "\x00S\x00\x00\x00\x04") { // a Sync ends the INSERT
+				t.Error("each savepoint must be sent alone")
+			}
+		})
+	}
 }
 
 type refusedItem struct{ N int }

@@ -98,6 +98,14 @@ func newTappedDSN(t *testing.T, options []string) string {
 
 func openTappedPgx(t *testing.T, dsn string, tap *wiretap, pipelining postgres.Pipelining) *gormstore.Store {
 	t.Helper()
+	if pipelining == postgres.PipeliningOff {
+		return pgxstore.New(newTappedPool(t, dsn, tap), pgxstore.Config{})
+	}
+	return pgxstore.New(newTappedPool(t, dsn, tap, pgxstore.Configure), pgxstore.Config{})
+}
+
+func newTappedPool(t *testing.T, dsn string, tap *wiretap, changes ...func(*pgxpool.Config)) *pgxpool.Pool {
+	t.Helper()
 	cfg, err := pgxpool.ParseConfig(dsn)
 	harness.Must(t, err)
 	cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
@@ -105,13 +113,13 @@ func openTappedPgx(t *testing.T, dsn string, tap *wiretap, pipelining postgres.P
 		c.OnNotice = tap.newLogReader()
 		return nil
 	}
-	if pipelining != postgres.PipeliningOff {
-		pgxstore.Configure(cfg)
+	for _, change := range changes {
+		change(cfg)
 	}
 	pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 	harness.Must(t, err)
 	t.Cleanup(pool.Close)
-	return pgxstore.New(pool, pgxstore.Config{})
+	return pool
 }
 
 // sentTogether reports whether one write has contained all the words.

@@ -39,5 +39,5 @@ func Configure(cfg *pgxpool.Config) {
 		}
 		return next(ctx, c)
 	}
-	cfg.BeforeConnect = pgahead.BeforeConnect(pgahead.Direct, cfg.BeforeConnect)
+	cfg.BeforeConnect = pgahead.BeforeConnect(pgahead.DirectIfApproved, cfg.BeforeConnect)
 }

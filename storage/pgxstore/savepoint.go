@@ -17,15 +17,16 @@ func withImmediateSavepoints(ctx context.Context) context.Context {
 	return context.WithValue(ctx, immediateKey{}, true)
 }
 
-// beforeSavepoint lets BEGIN wait for the next statement too, or takes the mark so that the savepoint does not wait.
+// beforeSavepoint lets the savepoint wait for the next statement where that is safe, and BEGIN too.
 func (c conn) beforeSavepoint(ctx context.Context, mark *ahead.Statement) error {
 	if c.own == nil || !c.d.defersSavepoints || ctx.Value(immediateKey{}) != nil {
-		mark.Take()
 		return nil
 	}
+	mark.Approved = true
 	t := c.own
 	if t.inner != nil || t.beginMark == nil || !pgahead.HasFilter(t.raw) {
 		return nil
 	}
+	t.beginMark.Approved = true
 	return t.begin(ahead.With(t.ctx, t.beginMark)) //nolint:contextcheck // a deferred BEGIN lasts as long as the transaction
 }
