@@ -23,9 +23,10 @@ func TestRandomRolloutsOfSharedOrdersKeepEachHandlersOrder(t *testing.T) {
 	t.Parallel()
 	for seed := range testenv.Sized(12, 3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
 			inService(t, func(s *service) {
 				s.queue = memqueue.New(memqueue.Config{Linger: time.Hour})
-				r := &rollouts{service: s, random: rand.New(rand.NewPCG(uint64(seed), 0))}
+				r := &rollouts{service: s, random: rand.New(rand.NewPCG(uint64(seed), 0))} //nolint:gosec // the seed makes a run repeatable
 				r.run()
 			})
 		})
