@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	mydriver "github.com/go-sql-driver/mysql"
@@ -244,6 +245,29 @@ func TestOtherIsolationLevels(t *testing.T) {
 					t.Errorf("%d deliveries were repeated, though nothing conflicts", repeated)
 				}
 			})
+		}
+	})
+}
+
+// A locking read of MySQL has no snapshot, so a send can commit while a poll is among its rows.
+func TestPollDuringACommitSkipsNoMessage(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: k.newSchema(t), PollInterval: time.Millisecond})
+		declare(t, tr, "g")
+		g := receive(t, tr, source("g", 500))
+		for round := range 100 {
+			msgs := messages(fmt.Sprint(round, "-"), "a.b", 300)
+			send(t, tr, msgs...)
+			for _, want := range msgs {
+				d := g.next()
+				if d.Message().ID != want.ID {
+					t.Fatalf("got message %s before %s", d.Message().ID, want.ID)
+				}
+				must(t, d.Ack())
+			}
 		}
 	})
 }

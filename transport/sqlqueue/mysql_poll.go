@@ -77,12 +77,18 @@ func (m *mysql) live(ctx context.Context, tx *sql.Tx, group int64) ([]int64, err
 // not skip any, so it finds committed rows without locks and then waits for them.
 func (m *mysql) free(ctx context.Context, tx *sql.Tx, l *poller, live []int64) ([]candidate, error) {
 	text := "SELECT seq, size, receiver FROM " + m.tables.deliveries + byPrimary
-	free := fmt.Sprintf(" WHERE group_id = %d AND seq > %d AND due_at <= %s AND receiver NOT IN (%s) ORDER BY group_id, seq LIMIT %d",
-		l.r.group.id, l.from, mysqlNow, list(live), l.limit)
+	free := fmt.Sprintf(" WHERE group_id = %d AND seq > %d AND due_at <= %s AND receiver NOT IN (%s)", l.r.group.id, l.from, mysqlNow, list(live))
+	first := " ORDER BY group_id, seq LIMIT " + strconv.Itoa(l.limit)
 	if !l.r.group.ordered {
-		return candidates(ctx, tx, text+free+" FOR UPDATE SKIP LOCKED")
+		// A locking read would skip the first rows of a send that commits meanwhile, and take its last ones.
+		// So it ends at the last row that was committed before it.
+		last, err := candidates(ctx, tx, fmt.Sprintf("%s WHERE group_id = %d AND seq > %d ORDER BY group_id DESC, seq DESC LIMIT 1", text, l.r.group.id, l.from))
+		if err != nil || len(last) == 0 {
+			return nil, err
+		}
+		return candidates(ctx, tx, fmt.Sprintf("%s%s AND seq <= %d%s FOR UPDATE SKIP LOCKED", text, free, last[0].seq, first))
 	}
-	found, err := candidates(ctx, tx, text+free)
+	found, err := candidates(ctx, tx, text+free+first)
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
