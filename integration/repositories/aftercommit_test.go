@@ -3,6 +3,7 @@ package repositories
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 
@@ -146,4 +147,23 @@ func TestAfterCommitOnMongoDB(t *testing.T) {
 	}))
 	seen.Wait(t, 2)
 	seen.Exactly(t, []string{"JoinTx", "handler"})
+}
+
+func TestAfterCommitDoesNotRunWhenADeferredTriggerRefusesTheCommit(t *testing.T) {
+	t.Parallel()
+	eachPool(t, func(s *site, following, _ pool) {
+		harness.Must(s.T, s.store.DB().Exec(`CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS
+			'BEGIN RAISE EXCEPTION ''unbalanced by %'', 1 / NEW.n; END'`).Error)
+		harness.Must(s.T, s.store.DB().Exec(`CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON items
+			INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION refuse()`).Error)
+		s.start()
+		for item, failure := range []string{"division by zero", "unbalanced"} {
+			save := func(ctx context.Context) error {
+				err := cap.AfterCommit(ctx, func(context.Context) { s.Errorf("%s: the function has run", failure) })
+				return errors.Join(err, following.exec(ctx, fmt.Sprintf("INSERT INTO items VALUES (%d)", item)))
+			}
+			s.refused("JoinTx", s.bus.JoinTx(s.Context(), func(ctx context.Context, _ cap.Tx) error { return save(ctx) }), failure)
+			s.fails("handler", failure, save)
+		}
+	}, "postgres", "pgx", "own pq")
 }

@@ -25,8 +25,10 @@ func CommitTx(ctx context.Context, tx storage.Tx) (unknown bool, err error) {
 }
 
 func provesRollback(err error) bool {
-	const constraintViolation = "23"
-	if strings.HasPrefix(dberror.Postgres(err), constraintViolation) {
+	// Deferred constraints and triggers raise these classes before the commit. Any other may be a proxy's.
+	const dataException, constraintViolation, raisedByTrigger = "22", "23", "P0"
+	state := dberror.Postgres(err)
+	if strings.HasPrefix(state, dataException) || strings.HasPrefix(state, constraintViolation) || strings.HasPrefix(state, raisedByTrigger) {
 		return true
 	}
 	return errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
