@@ -18,7 +18,7 @@ func RunFigures(ctx context.Context, args []string) error {
 	return Run(ctx, append([]string{"-stages=figures", "-out=results.json", "-runs=5", "-budget=24h"}, args...))
 }
 
-// readmeFigures shortens other stages, so that all of them fit into about 20 minutes on two cores.
+// readmeFigures shortens other stages, so that all of them fit into about 25 minutes on two cores.
 func readmeFigures(o options) []scenario {
 	crowd := []load{{clients: 200, duration: 20 * time.Second}}
 	latency := latencyDirect(o)[0].only("raw with an inbox", "gocap", "river tuned", "river")
@@ -27,7 +27,7 @@ func readmeFigures(o options) []scenario {
 	return []scenario{
 		serviceOnMySQL(o, onMySQL).sized(1500).only("by hand", "gocap", "gocap, 32 workers"),
 		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap", "gocap, 32 workers"),
-		readmeService(o)[0].sized(2500),
+		readmeService(o)[0],
 		oneRow(o)[0],
 		jobs(o)[0], jobs(o)[1], jobs(o)[2],
 		transaction(o)[0].sized(3000).only("by hand, pipelined", "gocap on pgx", "gocap"),
@@ -37,6 +37,8 @@ func readmeFigures(o options) []scenario {
 		peakRows(o, "postgres", crowd)[0], peakRows(o, onMySQL, crowd)[0], peakRows(o, onOwnPool, crowd)[0],
 		oneKey(o)[0].sized(2000), busyKey(o)[0].sized(5000),
 		latency, orderedInstances(o)[0], cost(o)[0], largeMessages(o)[0],
+		manyGroups(o)[0], idle(o)[0].only("gocap", "river"),
+		startInFleet(o)[0], absentSubscription(o)[0], removedSubscription(o)[0], blockedKeys(o)[0],
 		{stage: "saga", storage: "postgres", transport: "rabbitmq quorum", baseline: "by hand", external: func(ctx context.Context, args []string) (cli.Rates, error) {
 			return sagas.Measure(ctx, append(args, "-rabbitmq", o.amqp, "-limit=24h"))
 		}},
