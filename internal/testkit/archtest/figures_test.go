@@ -19,6 +19,7 @@ import (
 var updateFigures = flag.Bool("update-figures", false, "rewrite the tables of figures from bench/results.json") //nolint:gochecknoglobals // a test's flag must exist before the tests start
 
 // figureRow matches a table row whose first cell ends with <!-- figure WORKLOAD: VARIANT -->.
+// With VARIANT; STEP, the row shows how long that step took.
 var figureRow = regexp.MustCompile(`^(\|[^|]*<!-- figure ([\w-]+): (.+?) --> \|)(.*)$`)
 
 // benchResult is a row of bench/results.json.
@@ -32,6 +33,9 @@ type benchResult struct {
 	P99     float64 `json:"p99_us"`
 	Heap    float64 `json:"peak_heap_mib"`
 	Figures map[string]float64
+
+	Statements float64 `json:"statements_per_s"`
+	Busy       float64 `json:"client_cpu_ms_per_s"`
 }
 
 // benchWorkload selects the results whose variants took turns. A table has one column of ratios
@@ -68,6 +72,12 @@ func benchWorkloads() map[string]benchWorkload {
 		"latency":          {"latency", "postgres", []string{"gocap"}},
 		"cost":             {"database cost", "postgres", []string{"by hand"}},
 		"large":            {"1 MiB messages", "postgres", []string{"gocap"}},
+		"groups":           {"subscriptions", "postgres", []string{"subscriptions: 1, groups: 1"}},
+		"idle":             {"idle", "postgres", []string{"gocap"}},
+		"start":            {"start", "postgres", []string{"subscriptions: 200, groups: 20, instances: 16"}},
+		"absent":           {"absent subscription", "postgres", []string{"without keys"}},
+		"unsubscribe":      {"removed subscription", "postgres", []string{"gocap"}},
+		"blocked-keys":     {"blocked keys", "postgres", []string{"gocap"}},
 	}
 }
 
@@ -84,8 +94,10 @@ func singleRunCells(r, base benchResult) string {
 	switch r.Stage {
 	case peakStage:
 		return fmt.Sprintf(" %.1f %% | %.2f |", r.Figures["% handled"], r.Rate/base.Rate)
-	case "ordered, 20 ms handler", "workers":
+	case "ordered, 20 ms handler", "workers", "absent subscription", "removed subscription", "blocked keys":
 		return fmt.Sprintf(" %s |", formatRate(r.Rate))
+	case "idle", "start":
+		return fmt.Sprintf(" %.1f | %.0f |", r.Statements, r.Busy)
 	case "latency", jobStartStage:
 		return fmt.Sprintf(" %.1f | %.1f |", r.P50/1000, r.P99/1000)
 	case "database cost":
@@ -135,9 +147,17 @@ func (f *benchFigures) row(line string) (string, error) {
 		return "", errors.New("the row does not name its result")
 	}
 	w := benchWorkloads()[m[2]]
-	r, err := f.find(w, m[3])
+	variant, step, isStep := strings.Cut(m[3], "; ")
+	r, err := f.find(w, variant)
 	if err != nil {
 		return "", err
+	}
+	if isStep {
+		ms, timed := r.Figures["ms for "+step]
+		if !timed {
+			return "", fmt.Errorf("%q has no step %q", variant, step)
+		}
+		return fmt.Sprintf("%s %s |", m[1], formatRate(ms)), nil
 	}
 	first, err := f.find(w, w.baselines[0])
 	if cells := singleRunCells(r, first); cells != "" || err != nil {
@@ -260,5 +280,20 @@ func TestFiguresOfJobsNeedOneMeasurementOfTheirOwn(t *testing.T) {
 		if _, err := figures.row("| Jobs <!-- figure jobs: gocap --> | 1 | 2–3 | 4 |"); (err == nil) != valid {
 			t.Errorf("with gocap from Tuesday and River from %s, got the error %v", riverStarted, err)
 		}
+	}
+}
+
+func TestAFigureOfAStepIsItsDuration(t *testing.T) {
+	t.Parallel()
+	figures := benchFigures{results: []benchResult{{
+		Stage: "blocked keys", Storage: "postgres", Variant: "gocap", Payload: 256, Commit: "abc", Started: "Monday", Runs: 1,
+		Figures: map[string]float64{"ms for Health": 1234.6},
+	}}}
+	const label = "| Health <!-- figure blocked-keys: gocap; Health --> |"
+	if got, err := figures.row(label + " 1 |"); err != nil || got != label+" 1,235 |" {
+		t.Errorf("got %q and the error %v", got, err)
+	}
+	if got, err := figures.row("| Stop <!-- figure blocked-keys: gocap; Stop --> | 1 |"); err == nil {
+		t.Errorf("a step that was not timed gives %q", got)
 	}
 }
