@@ -167,3 +167,26 @@ func TestAfterCommitDoesNotRunWhenADeferredTriggerRefusesTheCommit(t *testing.T)
 		}
 	}, "postgres", "pgx", "own pq")
 }
+
+// After the commit, and before the end of its reply, the server converts notifications to the session's encoding.
+func TestAfterCommitRunsWhenAnEncodingErrorFollowsTheCommit(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(s *site) {
+		s.start()
+		ran := false
+		err := s.bus.JoinTx(s.Context(), func(ctx context.Context, _ cap.Tx) error {
+			db := s.gorm.WithContext(ctx)
+			return errors.Join(
+				cap.AfterCommit(ctx, func(context.Context) { ran = true }),
+				insert(ctx, s.sql, 1),
+				db.Exec("LISTEN prices").Error,
+				db.Exec("NOTIFY prices, '€'").Error,
+				db.Exec("SET client_encoding = 'LATIN1'").Error)
+		})
+		s.refused("JoinTx", err, "22P05")
+		s.expect("JoinTx", "", 1)
+		if !ran {
+			s.Error("the function has not run")
+		}
+	}, "postgres", "pgx")
+}

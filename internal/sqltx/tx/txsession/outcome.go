@@ -25,12 +25,18 @@ func CommitTx(ctx context.Context, tx storage.Tx) (unknown bool, err error) {
 }
 
 func provesRollback(err error) bool {
-	// Deferred constraints and triggers raise these classes before the commit. Any other may be a proxy's.
-	const dataException, constraintViolation, raisedByTrigger = "22", "23", "P0"
-	state := dberror.Postgres(err)
-	if strings.HasPrefix(state, dataException) || strings.HasPrefix(state, constraintViolation) || strings.HasPrefix(state, raisedByTrigger) {
-		return true
-	}
-	return errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
+	return precedesCommit(dberror.Postgres(err)) || errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
 		errors.Is(err, errCannotCommit) || errors.Is(err, commitguard.ErrRefused)
+}
+
+// precedesCommit reports whether PostgreSQL raises a SQLSTATE only before it commits.
+func precedesCommit(state string) bool {
+	// The server converts notifications to the session's encoding after the commit.
+	const invalidBytes, untranslatable = "22021", "22P05"
+	if state == invalidBytes || state == untranslatable {
+		return false
+	}
+	// Deferred constraints and triggers raise these classes. Any other may be a proxy's.
+	const dataException, constraintViolation, raisedByTrigger = "22", "23", "P0"
+	return strings.HasPrefix(state, dataException) || strings.HasPrefix(state, constraintViolation) || strings.HasPrefix(state, raisedByTrigger)
 }
