@@ -20,6 +20,8 @@ type definition struct {
 	lacking []lackingHandler
 	// hasMoves is true if a handler is or was in more than one subscription.
 	hasMoves bool
+	// gathers is true if the rows of a handler have begun to move.
+	gathers bool
 }
 
 // lackingHandler has what decides the rows of a handler.
@@ -45,15 +47,13 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 	var inOrders, arriving []lackingHandler
 	for _, s := range stored.Subscriptions {
 		own := g.ro.queues[queueKey{g.name, s.Name}]
+		d.gathers = d.gathers || len(s.Gathering) > 0
 		for _, h := range s.Handlers {
 			d.hasMoves = d.hasMoves || len(stored.SubscribersOf(h.Name, time.Time{})) > 1
 			if own != nil && slices.Contains(own.Topics(), h.Topic) {
 				continue
 			}
-			lacking := lackingHandler{name: h.Name, relays: s.Relays, route: attempt.Route{
-				Name: s.Name, Topic: h.Topic, Holds: s.Holds,
-				Ordered: s.Order != groupdef.Unordered, DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
-			}}
+			lacking := lackingHandler{name: h.Name, relays: s.Relays, route: definedRoute(&s, h)}
 			switch {
 			case s.Awaits(h.Name):
 				arriving = append(arriving, lacking)
@@ -66,6 +66,14 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 	}
 	d.lacking = slices.Concat(d.lacking, inOrders, arriving)
 	return d
+}
+
+// definedRoute returns what decides the rows of a handler in a defined subscription.
+func definedRoute(s *groupdef.Subscription, h groupdef.Handler) attempt.Route {
+	return attempt.Route{
+		Name: s.Name, Topic: h.Topic, Holds: s.Holds,
+		Ordered: s.Order != groupdef.Unordered, DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
+	}
 }
 
 // RecordsForOthers returns the unowned rows of a message for the defined subscriptions that own does not cover.

@@ -14,13 +14,14 @@ import (
 // maxOfferWait bounds the time between two offers of a row to other instances.
 const maxOfferWait = 15 * time.Second
 
-// PassOn takes a row in flight whose topic this instance's subscription of that name lacks. While the definition has
-// the topic, it offers the row to the other instances.
+// PassOn takes a row in flight whose topic this instance's subscription of that name lacks, or that MustFollow. While
+// the row belongs in that subscription, it offers it to the other instances.
 func (g *Group) PassOn(ctx context.Context, r *engine.Row) {
 	bounded, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	_, err := g.ro.cfg.Definitions.Read(bounded) // the row may be newer than the last read
-	if err == nil && !g.defined().Subscription(r.Subscriber).Overlaps(r.Topic) && g.clearAway(ctx, r) {
+	hasLeft := !g.defined().Subscription(r.Subscriber).Overlaps(r.Topic) || g.MustFollow(r.Record)
+	if err == nil && hasLeft && g.clearAway(ctx, r) {
 		return
 	}
 	wait := min(r.Age/2, maxOfferWait)
@@ -38,8 +39,12 @@ func (g *Group) PassOn(ctx context.Context, r *engine.Row) {
 func (g *Group) clearAway(ctx context.Context, r *engine.Row) bool {
 	switch targets := g.targets(r.Record); {
 	case len(targets) > 0:
-		g.reassign(ctx, r, targets)
-	case g.defined().movesElsewhere(r.Subscriber, r.Topic):
+		to := g.destinations(ctx, r.Record, targets)
+		if len(to) == 0 {
+			return false
+		}
+		g.reassign(ctx, r, to)
+	case g.MustFollow(r.Record) || g.defined().movesElsewhere(r.Subscriber, r.Topic):
 		return false
 	case r.Key != "" && g.ro.routeOf(r.Record).SharesOrder(): // if its handler returns, later messages will have overtaken it
 		g.ro.EndUnserved(r) //nolint:contextcheck // it logs with the context of the row's lease

@@ -20,7 +20,7 @@ import (
 // a default name, and moves to all that match. A row of a broadcast or reply moves to any, because it serves all.
 func (g *Group) targets(rec *storage.Record) []*attempt.Route {
 	d := g.defined()
-	if d.Subscription(rec.Subscriber).Overlaps(rec.Topic) {
+	if d.Subscription(rec.Subscriber).Overlaps(rec.Topic) && !g.MustFollow(rec) {
 		return nil
 	}
 	matching := g.matching(rec.Topic)
@@ -41,7 +41,7 @@ func (g *Group) targets(rec *storage.Record) []*attempt.Route {
 // keeps reports whether a row stays in a subscription of this instance. It does not if its handler has left that.
 func (g *Group) keeps(rec *storage.Record) bool {
 	rt := g.ro.routeOf(rec)
-	return rt != nil && (rt.Matches(rec.Topic) || len(g.targets(rec)) == 0)
+	return rt != nil && (rt.Matches(rec.Topic) && !g.MustFollow(rec) || len(g.targets(rec)) == 0)
 }
 
 // movesElsewhere reports whether the rows that a subscriber has had for a topic or pattern follow a handler that
@@ -60,24 +60,29 @@ func (d *definition) movesElsewhere(subscriber, topic string) bool {
 	return false
 }
 
-// admitOrReassign is Config.Admit for rows whose subscription may no longer exist.
-func (ro *Rollout) admitOrReassign(ctx context.Context, lease *engine.Lease, recs []*storage.Record) {
+// admitOrReassign is Config.Admit for rows whose subscription may no longer exist. It reports whether one
+// has neither moved nor ended.
+func (ro *Rollout) admitOrReassign(ctx context.Context, lease *engine.Lease, recs []*storage.Record) (stayed bool) {
 	for _, rec := range recs {
 		g := ro.group(rec.Group)
 		if rec.Final || g == nil || g.keeps(rec) {
 			ro.cfg.Admit(lease, []*storage.Record{rec})
+			stayed = true
 			continue
 		}
-		switch targets := g.targets(rec); {
-		case len(targets) > 0:
-			g.reassign(ctx, &engine.Row{Record: rec, Lease: lease}, targets)
-		case g.defined().Subscription(rec.Subscriber).Overlaps(rec.Topic): // it was added just now
+		targets := g.targets(rec)
+		switch to := g.destinations(ctx, rec, targets); {
+		case len(to) > 0:
+			g.reassign(ctx, &engine.Row{Record: rec, Lease: lease}, to)
+		case len(targets) > 0 || g.defined().Subscription(rec.Subscriber).Overlaps(rec.Topic): // the definition has changed just now
+			stayed = true
 			g.host.Share(ctx, lease, []storage.ID{rec.ID})
 			ro.cfg.Executor.InFlight.Leave(rec.ID)
 		default:
 			ro.EndUnserved(&engine.Row{Record: rec, Lease: lease}) //nolint:contextcheck // it logs with the context of the lease
 		}
 	}
+	return stayed
 }
 
 // reassign inserts a row for each target that has not had the message, and then deletes the old row. A crash in
@@ -86,6 +91,10 @@ func (g *Group) reassign(ctx context.Context, old *engine.Row, targets []*attemp
 	ro := g.ro
 	lease := old.Lease
 	into, held := g.copies(old.Record, targets)
+	if !slices.Contains(g.routes, targets[0]) { // it belongs to another release
+		into[0].Shared = true
+		held = nil
+	}
 	if old.Held() {
 		g.keepHeld(old.Record, into)
 	}

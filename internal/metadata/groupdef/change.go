@@ -41,10 +41,32 @@ func (g *Group) arrivals(to Subscription, added ...Handler) (names []string) {
 	return names
 }
 
+// BeginMove returns the subscription to which a row of a handler must move from a subscriber, or nil if it must stay.
+// That is the proposed one, unless the handler's rows have begun to move elsewhere.
+func (g *Group) BeginMove(h Handler, from, proposed string) *Subscription {
+	if s := g.Gatherer(h.Name); s != nil {
+		if s.Name == from {
+			return nil
+		}
+		return s
+	}
+	s := g.Subscription(proposed)
+	arrives := s.Awaits(h.Name)
+	if g.Subscription(from).Overlaps(h.Topic) || arrives && g.Incumbent(proposed, h.Name) != "" {
+		return nil
+	}
+	if arrives {
+		s.Gathering = append(s.Gathering, h.Name)
+	}
+	return s
+}
+
 // EndArrival records that some handlers of a subscription have no rows elsewhere that must go first.
 func (g *Group) EndArrival(subscriber string, handlers ...string) {
 	if s := g.Subscription(subscriber); s != nil {
-		s.Arriving = slices.DeleteFunc(s.Arriving, func(name string) bool { return slices.Contains(handlers, name) })
+		hasArrived := func(name string) bool { return slices.Contains(handlers, name) }
+		s.Arriving = slices.DeleteFunc(s.Arriving, hasArrived)
+		s.Gathering = slices.DeleteFunc(s.Gathering, hasArrived)
 	}
 }
 
@@ -57,6 +79,7 @@ func (g *Group) Adopt(declared Subscription) {
 	}
 	if declared.Order == Unordered {
 		s.Arriving = nil
+		s.Gathering = nil
 	}
 	s.Order = declared.Order
 	s.BrokerRetry = declared.BrokerRetry
@@ -75,18 +98,21 @@ func (g *Group) Adopt(declared Subscription) {
 
 // Narrow takes away the topics that no running instance has. running has the group's subscriptions in all of them.
 // A subscription without an instance keeps its topics, except for handlers that now run in another subscription.
-// Those go at once, and any other topic only if isGone agrees. One that relays also gives way to a running
-// subscription for its topic, because a message has only one row for both.
+// Those go as soon as it no longer gathers their rows, and any other topic only if isGone agrees. One that relays
+// also gives way to a running subscription for its topic, because a message has only one row for both.
 func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Handler) bool) {
 	for i := range g.Subscriptions {
 		s := &g.Subscriptions[i]
 		variants := slices.DeleteFunc(slices.Clone(running), func(r Subscription) bool { return r.Name != s.Name })
+		// An unordered subscription, or one of 0.12.0, takes a handler without waiting, and would not finish its move.
+		s.Gathering = slices.DeleteFunc(s.Gathering, func(handler string) bool { return g.Incumbent(s.Name, handler) != "" })
 		for _, h := range slices.Clone(s.Handlers) {
 			runs := slices.ContainsFunc(variants, func(r Subscription) bool { return r.indexOfTopic(h.Topic) >= 0 })
 			hasMoved := slices.ContainsFunc(running, func(r Subscription) bool { return r.Name != s.Name && r.hasHandler(h.Name) })
 			isReplaced := s.Relays && slices.ContainsFunc(running, func(r Subscription) bool { return r.Overlaps(h.Topic) })
 			followsInstances := len(variants) > 0 || isReplaced
-			if !runs && (hasMoved || followsInstances && isGone(s, h)) {
+			mustGather := hasMoved && slices.Contains(s.Gathering, h.Name)
+			if !runs && !mustGather && (hasMoved || followsInstances && isGone(s, h)) {
 				s.Handlers = slices.DeleteFunc(s.Handlers, func(other Handler) bool { return other == h })
 				g.remember(s.Name, h)
 				g.EndArrival(s.Name, h.Name)

@@ -6,6 +6,7 @@
 package groupdef
 
 import (
+	"reflect"
 	"slices"
 	"time"
 
@@ -46,6 +47,9 @@ type Subscription struct {
 	// Arriving lists the handlers that have come from another subscription, whose rows must move here before a
 	// receiver stores a new one. It is empty unless the subscription keeps an order.
 	Arriving []string `json:"arriving,omitempty"`
+	// Gathering lists the arriving handlers whose rows have begun to move here. The older rows of a key are then
+	// here and the newer ones elsewhere, so the rest must follow, whichever release remains.
+	Gathering []string `json:"gathering,omitempty"`
 	// Service is the DefaultGroupName of the program that has it.
 	Service string `json:"service,omitempty"`
 	// Unrelated has the arguments of subscribe.Unrelated.
@@ -141,6 +145,19 @@ func (g *Group) Incumbent(subscriber, handler string) string {
 		}
 	}
 	return ""
+}
+
+// Gatherer returns the subscription to which the rows of a handler have begun to move, or nil.
+func (g *Group) Gatherer(handler string) *Subscription {
+	if i := slices.IndexFunc(g.Subscriptions, func(s Subscription) bool { return slices.Contains(s.Gathering, handler) }); i >= 0 {
+		return &g.Subscriptions[i]
+	}
+	return nil
+}
+
+// SameHandlers reports whether two definitions agree on all subscriptions and their past.
+func (g *Group) SameHandlers(other *Group) bool {
+	return g == other || reflect.DeepEqual(g.Subscriptions, other.Subscriptions) && reflect.DeepEqual(g.Former, other.Former)
 }
 
 // Awaits reports whether a handler is arriving in the subscription. A nil one awaits none.

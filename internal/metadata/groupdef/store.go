@@ -76,6 +76,7 @@ func (g *Group) Clone() *Group {
 	for i, s := range g.Subscriptions {
 		clone.Subscriptions[i].Handlers = slices.Clone(s.Handlers)
 		clone.Subscriptions[i].Arriving = slices.Clone(s.Arriving)
+		clone.Subscriptions[i].Gathering = slices.Clone(s.Gathering)
 	}
 	return &clone
 }

@@ -1,0 +1,105 @@
+package bustest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// move has the releases of a program whose handler of "a" changes its order while its messages wait.
+type move struct {
+	*service
+
+	handled journal
+	sent    []string
+}
+
+func inMove(t *testing.T, name string, test func(*move)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		inService(t, func(s *service) {
+			m := &move{service: s}
+			test(m)
+			pass(10 * time.Minute)
+			s.wantCalls(&m.handled, m.sent...)
+		})
+	})
+}
+
+// release starts an instance that needs a second to store a row. Each release has the orders "first" and "second".
+func (m *move) release(order subscribe.Option) *cap.Bus {
+	handle := func(ctx context.Context, text string) error {
+		time.Sleep(3 * time.Second)
+		return m.handled.handle(ctx, text)
+	}
+	hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+		if c.Method == "Accept" {
+			time.Sleep(time.Second)
+		}
+		return nil
+	}}
+	return m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, order),
+		subscribe.To("b", handle, subscribe.OrderedWith("first")), subscribe.To("c", handle, subscribe.OrderedWith("second")))
+}
+
+func (m *move) send(count int) {
+	first := len(m.sent)
+	for n := range count {
+		m.sent = append(m.sent, fmt.Sprint("a ", first+n))
+	}
+	m.deliver("k", m.sent[first:]...)
+}
+
+// begin returns an instance that has moved some of the messages.
+func (m *move) begin(from, to subscribe.Option) *cap.Bus {
+	old := m.release(from)
+	m.send(60)
+	next := m.release(to)
+	m.must(old.Stop(m.Context()))
+	pass(12 * time.Second)
+	return next
+}
+
+func TestReleaseThatInterruptsAMoveOvertakesNothing(t *testing.T) {
+	t.Parallel()
+	own, first, second := subscribe.Ordered(), subscribe.OrderedWith("first"), subscribe.OrderedWith("second")
+	for name, c := range map[string]struct{ from, to, last subscribe.Option }{
+		"a rollback into an order":   {first, own, first},
+		"a rollback out of an order": {own, first, own},
+		"a third release":            {own, first, second},
+	} {
+		inMove(t, name+" beside the mover", func(m *move) {
+			next := m.begin(c.from, c.to)
+			m.release(c.last)
+			pass(10 * time.Second)
+			m.must(next.Stop(m.Context()))
+			m.send(3)
+		})
+		inMove(t, name+" after the mover", func(m *move) {
+			m.must(m.begin(c.from, c.to).Stop(m.Context()))
+			m.release(c.last)
+			m.send(3)
+		})
+	}
+}
+
+func TestUnorderedReleaseThatInterruptsAMoveGetsEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		m := &move{service: s}
+		s.must(m.begin(subscribe.Ordered(), subscribe.OrderedWith("first")).Stop(s.Context()))
+		m.release(subscribe.Unordered())
+		m.send(3)
+		pass(10 * time.Minute)
+		if got := slices.Sorted(slices.Values(m.handled.take())); !slices.Equal(got, slices.Sorted(slices.Values(m.sent))) {
+			s.Errorf("got the calls %q, want each of %q", got, m.sent)
+		}
+	})
+}
