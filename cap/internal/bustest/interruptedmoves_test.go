@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 // move has the releases of a program whose handler of "a" changes its order while its messages wait.
@@ -101,5 +103,88 @@ func TestUnorderedReleaseThatInterruptsAMoveGetsEachMessageOnce(t *testing.T) {
 		if got := slices.Sorted(slices.Values(m.handled.take())); !slices.Equal(got, slices.Sorted(slices.Values(m.sent))) {
 			s.Errorf("got the calls %q, want each of %q", got, m.sent)
 		}
+	})
+}
+
+func TestAnotherRoleOvertakesNothingWhileAMoveHasNoInstance(t *testing.T) {
+	t.Parallel()
+	inMove(t, "the mover returns", func(m *move) {
+		m.start(nil, subscribe.To("web", new(journal).handle))
+		m.must(m.begin(subscribe.OrderedWith("first"), subscribe.Ordered()).Stop(m.Context()))
+		pass(time.Minute)
+		var sending sync.WaitGroup
+		sending.Go(func() { m.send(3) })
+		pass(time.Minute)
+		m.release(subscribe.Ordered())
+		sending.Wait()
+	})
+}
+
+func TestAnotherRoleLearnsThatARoleReturnsWithAMovedHandler(t *testing.T) {
+	t.Parallel()
+	inMove(t, "its messages continue", func(m *move) {
+		m.start(nil, subscribe.To("web", new(journal).handle))
+		old := m.start(nil, subscribe.To("a", m.handled.handle, subscribe.OrderedWith("first")))
+		next := m.start(nil, subscribe.To("a", m.handled.handle))
+		m.must(next.Stop(m.Context()))
+		m.must(old.Stop(m.Context()))
+		pass(time.Minute + 1500*time.Millisecond)
+		m.deliver("k", "web") // it reads the definition
+		var sending sync.WaitGroup
+		sending.Go(func() {
+			for range 10 {
+				pass(300 * time.Millisecond)
+				m.send(1)
+			}
+		})
+		m.start(nil, subscribe.To("a", m.handled.handle))
+		sending.Wait()
+	})
+}
+
+func TestTwoRolesThatEachMoveAHandlerReceiveOnceOneHasFinished(t *testing.T) {
+	t.Parallel()
+	inMove(t, "the other is still in its rollout", func(m *move) {
+		m.queue = memqueue.New(memqueue.Config{Linger: time.Hour}) // like a broker, it keeps the bindings
+		var billed journal
+		m.start(nil, subscribe.To("bill", billed.handle, subscribe.OrderedWith("bills")))
+		old := m.release(subscribe.OrderedWith("first"))
+		m.send(30)
+		m.start(nil, subscribe.To("bill", billed.handle))
+		m.release(subscribe.Ordered())
+		var sending sync.WaitGroup
+		sending.Go(func() {
+			m.send(3)
+			m.deliver("k", "bill 1", "bill 2")
+		})
+		pass(2 * time.Minute)
+		m.wantCalls(&billed)
+		wantText(m.service, old.Health(m.Context()).Notes, "finish the rollout")
+
+		m.must(old.Stop(m.Context()))
+		sending.Wait()
+		pass(time.Minute)
+		m.wantCalls(&billed, "bill 1", "bill 2")
+	})
+}
+
+func TestTwoReleasesThatWaitForEachOtherReceiveOnceOneRemains(t *testing.T) {
+	t.Parallel()
+	inMove(t, "each has a handler where the first release had it", func(m *move) {
+		own, shared := subscribe.Ordered(), subscribe.OrderedWith("shared")
+		release := func(a, b subscribe.Option) *cap.Bus {
+			return m.start(nil, subscribe.To("a", m.handled.handle, a), subscribe.To("b", m.handled.handle, b))
+		}
+		first := release(shared, shared)
+		superseded := release(own, shared)
+		last := release(shared, own)
+		m.send(3)
+		m.must(first.Stop(m.Context()))
+		var sending sync.WaitGroup
+		sending.Go(func() { m.send(3) })
+		pass(time.Minute)
+		wantText(m.service, last.Health(m.Context()).Notes, "finish the rollout")
+		m.must(superseded.Stop(m.Context()))
+		sending.Wait()
 	})
 }

@@ -38,14 +38,17 @@ func (g *Group) isAbsent(d *groupdef.Group, subscriber string) bool {
 		slices.Contains(a.subscriptions, storage.SubscriptionName{Group: g.name, Subscriber: subscriber})
 }
 
-// OthersArrive reports whether a running instance has yet to move the rows of a handler that this one lacks.
+// OthersArrive reports whether the rows of a handler that this instance lacks have yet to move. They stay where they
+// are while the former subscription has the handler, and the new one has no instance.
 func (g *Group) OthersArrive() bool {
 	d := g.defined()
 	isLacking := func(handler string) bool {
 		return g.ro.queues[queueKey{g.name, handler}] == nil && !g.isFormerName(handler)
 	}
 	return d.hasMoves && slices.ContainsFunc(d.Subscriptions, func(s groupdef.Subscription) bool {
-		return slices.ContainsFunc(s.Arriving, isLacking) && !g.isAbsent(d.Group, s.Name)
+		return slices.ContainsFunc(s.Arriving, func(handler string) bool {
+			return isLacking(handler) && (d.Incumbent(s.Name, handler) == "" || !g.isAbsent(d.Group, s.Name))
+		})
 	})
 }
 
@@ -54,7 +57,7 @@ func (g *Group) AwaitOthers(ctx context.Context) error {
 	if !g.OthersArrive() {
 		return nil
 	}
-	defer g.host.BeginWait("a handler of another role is joining or leaving an order; finish the rollout")()
+	defer g.host.BeginWait("a handler of another role is joining or leaving an order; finish the rollout of that role, or remove its subscription if it will not return")()
 	for g.OthersArrive() && backoff.Sleep(ctx, groupdef.MaxAge) {
 		_ = g.ro.readDefinitions(ctx) // after an error, the wait continues
 	}

@@ -116,6 +116,9 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 				s.Handlers = slices.DeleteFunc(s.Handlers, func(other Handler) bool { return other == h })
 				g.remember(s.Name, h)
 				g.EndArrival(s.Name, h.Name)
+				if hasMoved { // another role may still be storing its rows here
+					g.Revision++
+				}
 			}
 		}
 		hasOrder := func(r Subscription) bool { return r.Order == s.Order }
