@@ -8,10 +8,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
@@ -21,23 +23,36 @@ import (
 
 func TestRandomRolloutsOfSharedOrdersKeepEachHandlersOrder(t *testing.T) {
 	t.Parallel()
+	forRandomRollouts(t, 2, 0)
+}
+
+// The storage is slow, so that instances start and stop while rows move.
+func TestRandomRolloutsOfThreeReleasesKeepEachHandlersOrder(t *testing.T) {
+	t.Parallel()
+	forRandomRollouts(t, 3, 100*time.Millisecond)
+}
+
+func forRandomRollouts(t *testing.T, releases int, latency time.Duration) {
+	t.Helper()
 	for seed := range testenv.Sized(12, 3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			inService(t, func(s *service) {
 				s.queue = memqueue.New(memqueue.Config{Linger: time.Hour})
-				r := &rollouts{service: s, random: rand.New(rand.NewPCG(uint64(seed), 0))} //nolint:gosec // the seed makes a run repeatable
-				r.run()
+				r := &rollouts{service: s, latency: latency, random: rand.New(rand.NewPCG(uint64(seed), 0))} //nolint:gosec // the seed makes a run repeatable
+				r.run(releases)
 			})
 		})
 	}
 }
 
-// rollouts starts and stops instances of two releases, and pauses their group, while messages of one key arrive.
+// rollouts starts and stops instances of several releases, and pauses their group, while messages of one key arrive.
 type rollouts struct {
 	*service
 
 	random  *rand.Rand
+	latency time.Duration   // of each call of the storage
+	apart   map[string]bool // the topics that some release has outside the shared order
 	handled journal
 	running []*instanceOfRelease
 	paused  bool
@@ -49,9 +64,13 @@ type instanceOfRelease struct {
 	release int
 }
 
-func (r *rollouts) run() {
+func (r *rollouts) run(count int) {
 	topics := []string{"a", "b", "c"}
-	releases := [][]subscribe.Subscription{r.newRelease(topics), r.newRelease(topics)}
+	r.apart = map[string]bool{}
+	var releases [][]subscribe.Subscription
+	for range count {
+		releases = append(releases, r.newRelease(topics))
+	}
 	if hasOtherRole := r.random.IntN(2) == 0; hasOtherRole { // as the oldest receiver, it gets every message
 		r.start(quiet, subscribe.To("web", new(journal).handle))
 	}
@@ -63,7 +82,7 @@ func (r *rollouts) run() {
 	sent := make(chan error, 1)
 	go func() { sent <- r.send(texts) }()
 
-	for range 12 {
+	for range 6 * count {
 		pass(time.Duration(r.random.IntN(15_000)) * time.Millisecond)
 		switch n := r.random.IntN(5); {
 		case n == 0:
@@ -75,21 +94,33 @@ func (r *rollouts) run() {
 		}
 	}
 	r.setPaused(false)
-	r.must(<-sent) // one of the releases receives
+	awaitSent := sync.OnceFunc(func() { r.must(<-sent) })
+	if count == 2 { // one of them receives, whereas two successors of a release may wait for each other
+		awaitSent()
+	}
 	for i, in := range slices.Backward(slices.Clone(r.running)) {
 		if in.release != r.running[0].release {
 			r.stopOne(i)
 		}
 	}
+	awaitSent()
 	pass(5 * time.Minute)
 
-	byTopic := func(a, b string) int { return strings.Compare(a[:1], b[:1]) }
+	byOrder := func(a, b string) int { return strings.Compare(r.orderOf(a[:1]), r.orderOf(b[:1])) }
 	got := r.handled.take()
-	slices.SortStableFunc(got, byTopic)
-	slices.SortStableFunc(texts, byTopic)
+	slices.SortStableFunc(got, byOrder)
+	slices.SortStableFunc(texts, byOrder)
 	if !slices.Equal(got, texts) {
 		r.Errorf("got the calls %q, want %q", got, texts)
 	}
+}
+
+// orderOf names the order that a topic keeps in all releases.
+func (r *rollouts) orderOf(topic string) string {
+	if r.apart[topic] {
+		return topic
+	}
+	return "shared"
 }
 
 // newRelease gives each handler a shared order, or one of its own. The handlers are slower than the messages.
@@ -101,7 +132,9 @@ func (r *rollouts) newRelease(topics []string) (subs []subscribe.Subscription) {
 	shared := subscribe.OrderedWith("shared")
 	choices := [][]subscribe.Option{{shared}, {shared}, {subscribe.Ordered()}, nil}
 	for _, topic := range topics {
-		subs = append(subs, subscribe.To(topic, slow, choices[r.random.IntN(len(choices))]...))
+		n := r.random.IntN(len(choices))
+		r.apart[topic] = r.apart[topic] || n >= 2
+		subs = append(subs, subscribe.To(topic, slow, choices[n]...))
 	}
 	return subs
 }
@@ -109,7 +142,15 @@ func (r *rollouts) newRelease(topics []string) (subs []subscribe.Subscription) {
 func quiet(o *cap.Options) { o.Logger = slog.New(slog.DiscardHandler) }
 
 func (r *rollouts) startOne(releases [][]subscribe.Subscription, release int) {
-	r.running = append(r.running, &instanceOfRelease{r.start(quiet, releases[release]...), release})
+	slow := faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
+		time.Sleep(r.latency)
+		return nil
+	}}
+	options := func(o *cap.Options) {
+		quiet(o)
+		o.Storage = faultstore.Wrap(r.store, slow)
+	}
+	r.running = append(r.running, &instanceOfRelease{r.start(options, releases[release]...), release})
 }
 
 func (r *rollouts) stopOne(i int) {
