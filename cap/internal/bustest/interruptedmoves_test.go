@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -35,20 +36,24 @@ func inMove(t *testing.T, name string, test func(*move)) {
 	})
 }
 
-// release starts an instance that needs a second to store a row. Each release has the orders "first" and "second".
+// release starts an instance. Each release has the orders "first" and "second".
 func (m *move) release(order subscribe.Option) *cap.Bus {
 	handle := func(ctx context.Context, text string) error {
 		time.Sleep(3 * time.Second)
 		return m.handled.handle(ctx, text)
 	}
+	return m.start(m.slowInserts, subscribe.To("a", handle, order),
+		subscribe.To("b", handle, subscribe.OrderedWith("first")), subscribe.To("c", handle, subscribe.OrderedWith("second")))
+}
+
+func (m *move) slowInserts(o *cap.Options) {
 	hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
 		if c.Method == "Accept" {
 			time.Sleep(time.Second)
 		}
 		return nil
 	}}
-	return m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, order),
-		subscribe.To("b", handle, subscribe.OrderedWith("first")), subscribe.To("c", handle, subscribe.OrderedWith("second")))
+	o.Storage = faultstore.Wrap(m.store, hooks)
 }
 
 func (m *move) send(count int) {
@@ -103,6 +108,41 @@ func TestUnorderedReleaseThatInterruptsAMoveGetsEachMessageOnce(t *testing.T) {
 		if got := slices.Sorted(slices.Values(m.handled.take())); !slices.Equal(got, slices.Sorted(slices.Values(m.sent))) {
 			s.Errorf("got the calls %q, want each of %q", got, m.sent)
 		}
+	})
+}
+
+func TestScanMovesNoRowAheadOfOneThatItHasPassed(t *testing.T) {
+	t.Parallel()
+	inMove(t, "the former instance stops during the scan", func(m *move) {
+		stuck := func(context.Context, string) error { return subscribe.Snooze(time.Minute) }
+		lastOfB := m.start(nil, subscribe.To("b", stuck, subscribe.OrderedWith("second"))) // it receives, so the rows of "a" have no owner
+		lastOfA := m.start(nil, subscribe.To("a", stuck, subscribe.OrderedWith("first")))
+		m.send(3)
+		for n := range 20 {
+			m.deliver("k", fmt.Sprint("b ", n))
+		}
+		m.send(3)
+		m.must(lastOfB.Stop(m.Context()))
+		m.start(m.slowInserts, subscribe.To("a", m.handled.handle), subscribe.To("b", new(journal).handle))
+		pass(3 * time.Second)
+		m.must(lastOfA.Stop(m.Context()))
+	})
+}
+
+func TestRollbackRepeatsNothingThatWasCopiedButNotDeleted(t *testing.T) {
+	t.Parallel()
+	inMove(t, "the deletions are lost", func(m *move) {
+		hooks := faultstore.Hooks{Settle: func(ctx context.Context, member faultstore.Member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			return member.Settle(ctx, slices.DeleteFunc(slices.Clone(outcomes), func(o storage.Outcome) bool { return o.After < 0 })...)
+		}}
+		old := m.release(subscribe.OrderedWith("first"))
+		m.send(30)
+		next := m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", m.handled.handle))
+		m.must(old.Stop(m.Context()))
+		pass(20 * time.Second)
+		m.must(next.Stop(m.Context()))
+		m.release(subscribe.OrderedWith("first"))
+		m.send(3)
 	})
 }
 
