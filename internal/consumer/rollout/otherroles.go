@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/capbus/gocap/internal/metadata/groupdef"
@@ -38,28 +39,42 @@ func (g *Group) isAbsent(d *groupdef.Group, subscriber string) bool {
 		slices.Contains(a.subscriptions, storage.SubscriptionName{Group: g.name, Subscriber: subscriber})
 }
 
-// OthersArrive reports whether the rows of a handler that this instance lacks have yet to move. They stay where they
-// are while the former subscription has the handler, and the new one has no instance.
-func (g *Group) OthersArrive() bool {
+// othersArrive describes a handler that this instance lacks and whose rows have yet to move, or returns "". They stay
+// where they are while the former subscription has the handler, and the new one has no instance.
+func (g *Group) othersArrive() (reason string) {
 	d := g.defined()
-	isLacking := func(handler string) bool {
-		return g.ro.queues[queueKey{g.name, handler}] == nil && !g.isFormerName(handler)
+	if !d.hasMoves {
+		return ""
 	}
-	return d.hasMoves && slices.ContainsFunc(d.Subscriptions, func(s groupdef.Subscription) bool {
-		return slices.ContainsFunc(s.Arriving, func(handler string) bool {
-			return isLacking(handler) && (d.Incumbent(s.Name, handler) == "" || !g.isAbsent(d.Group, s.Name))
-		})
-	})
+	for _, s := range d.Subscriptions {
+		for _, handler := range s.Arriving {
+			isLacking := g.ro.queues[queueKey{g.name, handler}] == nil && !g.isFormerName(handler)
+			if isLacking && (d.Incumbent(s.Name, handler) == "" || !g.isAbsent(d.Group, s.Name)) {
+				return fmt.Sprintf("handler %s of another role is joining or leaving an order; finish the rollout of that role, "+
+					"or remove subscription %s if it will not return", handler, s.Name)
+			}
+		}
+	}
+	return ""
 }
+
+// OthersArrive reports whether the rows of a handler that this instance lacks have yet to move.
+func (g *Group) OthersArrive() bool { return g.othersArrive() != "" }
 
 // AwaitOthers returns when OthersArrive is false, or with the error of ctx.
 func (g *Group) AwaitOthers(ctx context.Context) error {
-	if !g.OthersArrive() {
-		return nil
+	for {
+		reason := g.othersArrive()
+		if reason == "" {
+			return nil
+		}
+		done := g.host.BeginWait(reason)
+		for g.othersArrive() == reason && backoff.Sleep(ctx, groupdef.MaxAge) {
+			_ = g.ro.readDefinitions(ctx) // after an error, the wait continues
+		}
+		done()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 	}
-	defer g.host.BeginWait("a handler of another role is joining or leaving an order; finish the rollout of that role, or remove its subscription if it will not return")()
-	for g.OthersArrive() && backoff.Sleep(ctx, groupdef.MaxAge) {
-		_ = g.ro.readDefinitions(ctx) // after an error, the wait continues
-	}
-	return ctx.Err()
 }

@@ -1,0 +1,67 @@
+package bustest
+
+import (
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// direction is that of a move. The handler of "a" ends up in the subscription with the name target.
+type direction struct {
+	from, to subscribe.Option
+	target   string
+}
+
+func inBothDirections(t *testing.T, test func(*move, direction)) {
+	t.Helper()
+	own, shared := subscribe.Ordered(), subscribe.OrderedWith("first")
+	inMove(t, "into an order", func(m *move) { test(m, direction{own, shared, "first"}) })
+	inMove(t, "out of an order", func(m *move) { test(m, direction{shared, own, "a"}) })
+}
+
+// waiting returns the unfinished messages by subscription.
+func (m *move) waiting() map[string][]string {
+	m.Helper()
+	f := operator.Filter{Box: operator.Received, States: []operator.State{storage.StateScheduled, storage.StateRetrying}}
+	l, err := m.operator.List(m.Context(), f, operator.Page{})
+	m.must(err)
+	ids := map[string][]string{}
+	for _, row := range l.Messages {
+		ids[row.Subscriber] = append(ids[row.Subscriber], row.MessageID)
+	}
+	return ids
+}
+
+func TestOtherRolesReceiveOnceTheSubscriptionOfAnAbandonedMoveIsRemoved(t *testing.T) {
+	t.Parallel()
+	inBothDirections(t, func(m *move, d direction) {
+		var served journal
+		web := m.start(nil, subscribe.To("web", served.handle))
+		m.must(m.begin(d.from, d.to).Stop(m.Context()))
+		pass(time.Minute)
+		var sending sync.WaitGroup
+		sending.Go(func() { m.deliver("k", "web 1") })
+		pass(time.Minute)
+		m.wantCalls(&served)
+		waiting := m.waiting()
+		if len(waiting) != 2 {
+			m.Errorf("got the waiting messages %q, want some in two subscriptions", waiting)
+		}
+		wantText(m.service, web.Health(m.Context()).Notes, "or remove subscription "+d.target+" if")
+
+		_, err := m.operator.RemoveSubscription(m.Context(), operator.SubscriptionID{Group: "test", Subscriber: d.target}, operator.RemoveOptions{})
+		m.must(err)
+		sending.Wait()
+		pass(time.Minute)
+		m.wantCalls(&served, "web 1")
+
+		// The removal has given up only the messages that had moved.
+		m.sent = slices.DeleteFunc(m.sent, func(text string) bool { return slices.Contains(waiting[d.target], text) })
+		m.release(d.to)
+	})
+}
