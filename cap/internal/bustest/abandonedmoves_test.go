@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -63,5 +64,20 @@ func TestOtherRolesReceiveOnceTheSubscriptionOfAnAbandonedMoveIsRemoved(t *testi
 		// The removal has given up only the messages that had moved.
 		m.sent = slices.DeleteFunc(m.sent, func(text string) bool { return slices.Contains(waiting[d.target], text) })
 		m.release(d.to)
+	})
+}
+
+func TestNewVersionThatTakesBackAMoveGetsEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	inBothDirections(t, func(m *move, d direction) {
+		m.must(m.begin(d.from, d.to).Stop(m.Context()))
+		m.start(func(o *cap.Options) { o.Version, o.AlsoVersions = "v2", []string{"v1"} },
+			subscribe.To("a", m.handled.handle, d.from), subscribe.To("b", m.handled.handle, subscribe.OrderedWith("first")))
+		m.send(3)
+		pass(10 * time.Minute)
+		if got := slices.Sorted(slices.Values(m.handled.take())); !slices.Equal(got, slices.Sorted(slices.Values(m.sent))) {
+			m.Errorf("got the calls %q, want each of %q", got, m.sent)
+		}
+		m.sent = nil
 	})
 }

@@ -12,6 +12,7 @@ func (g *Group) Add(declared Subscription) {
 		declared.Handlers = slices.Clone(declared.Handlers)
 		declared.MixedKeys = declared.MixedKeys || g.Knows(declared.Name) // rows from before its removal may be left
 		declared.Arriving = g.arrivals(declared, declared.Handlers...)
+		declared.Gathering = nil // nobody would end a move that was inherited from another version
 		g.Subscriptions = append(g.Subscriptions, declared)
 		g.Revision++
 		return
