@@ -1,12 +1,16 @@
 package bustest
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -79,5 +83,36 @@ func TestNewVersionThatTakesBackAMoveGetsEachMessageOnce(t *testing.T) {
 			m.Errorf("got the calls %q, want each of %q", got, m.sent)
 		}
 		m.sent = nil
+	})
+}
+
+func TestInstanceThatWasCutOffTakesBackAnAbandonedMove(t *testing.T) {
+	t.Parallel()
+	inBothDirections(t, func(m *move, d direction) {
+		var cutOff, ready atomic.Bool
+		hooks := faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
+			if cutOff.Load() {
+				return errors.New("no route to the database")
+			}
+			return nil
+		}}
+		handle := func(ctx context.Context, text string) error {
+			if !ready.Load() {
+				return subscribe.Snooze(time.Minute)
+			}
+			return m.handled.handle(ctx, text)
+		}
+		m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, d.from))
+		m.send(30)
+		next := m.start(m.slowInserts, subscribe.To("a", handle, d.to))
+		cutOff.Store(true)
+		for len(m.waiting()[d.target]) < 5 {
+			pass(time.Second)
+		}
+		m.must(next.Stop(m.Context()))
+		cutOff.Store(false)
+		pass(10 * time.Second) // it reads the definition
+		ready.Store(true)
+		m.send(3)
 	})
 }
