@@ -116,3 +116,35 @@ func TestInstanceThatWasCutOffTakesBackAnAbandonedMove(t *testing.T) {
 		m.send(3)
 	})
 }
+
+func TestInstanceThatWasCutOffRunsNoRowBeforeItKnowsOfAMove(t *testing.T) {
+	t.Parallel()
+	inBothDirections(t, func(m *move, d direction) {
+		var cutOff, metadataLags, ready atomic.Bool
+		hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if cutOff.Load() || metadataLags.Load() && c.Method == "Entries" {
+				return errors.New("no route to the database")
+			}
+			return nil
+		}}
+		handle := func(ctx context.Context, text string) error {
+			if !ready.Load() {
+				return subscribe.Snooze(time.Second)
+			}
+			return m.handled.handle(ctx, text)
+		}
+		m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, d.from))
+		m.send(30)
+		next := m.start(m.slowInserts, subscribe.To("a", handle, d.to))
+		cutOff.Store(true)
+		for len(m.waiting()[d.target]) < 5 {
+			pass(time.Second)
+		}
+		m.must(next.Stop(m.Context()))
+		ready.Store(true)
+		metadataLags.Store(true)
+		cutOff.Store(false)
+		pass(5 * time.Second)
+		metadataLags.Store(false)
+	})
+}
