@@ -148,3 +148,23 @@ func TestInstanceThatWasCutOffRunsNoRowBeforeItKnowsOfAMove(t *testing.T) {
 		metadataLags.Store(false)
 	})
 }
+
+func TestReleaseThatDropsAMovingHandlerReceivesOnceItsSubscriptionIsRemoved(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		m := &move{service: s}
+		s.must(m.begin(subscribe.OrderedWith("first"), subscribe.Ordered()).Stop(s.Context()))
+		var remaining journal
+		last := s.start(nil, subscribe.To("b", remaining.handle, subscribe.OrderedWith("first")))
+		var sending sync.WaitGroup
+		sending.Go(func() { s.deliver("other key", "b 1") })
+		pass(2 * time.Minute)
+		wantText(s, last.Health(s.Context()).Notes, "or remove subscription a if")
+
+		_, err := s.operator.RemoveSubscription(s.Context(), operator.SubscriptionID{Group: "test", Subscriber: "a"}, operator.RemoveOptions{})
+		s.must(err)
+		sending.Wait()
+		pass(2 * time.Minute)
+		s.wantCalls(&remaining, "b 1")
+	})
+}

@@ -50,8 +50,8 @@ func (g *Group) othersArrive() (reason string) {
 		for _, handler := range s.Arriving {
 			isLacking := g.ro.queues[queueKey{g.name, handler}] == nil && !g.isFormerName(handler)
 			if isLacking && (d.Incumbent(s.Name, handler) == "" || !g.isAbsent(d.Group, s.Name)) {
-				return fmt.Sprintf("handler %s of another role is joining or leaving an order; finish the rollout of that role, "+
-					"or remove subscription %s if it will not return", handler, s.Name)
+				return fmt.Sprintf("handler %s, which this instance lacks, is joining or leaving an order; finish the rollout, "+
+					"or remove subscription %s if the handler will not return", handler, s.Name)
 			}
 		}
 	}
