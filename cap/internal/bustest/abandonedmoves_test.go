@@ -86,33 +86,42 @@ func TestNewVersionThatTakesBackAMoveGetsEachMessageOnce(t *testing.T) {
 	})
 }
 
+// outage controls an instance's storage and its handler, which snoozes until it is ready.
+type outage struct{ cutOff, metadataLags, ready atomic.Bool }
+
+// abandonDuringOutage lets a release move some messages and stop, while the former release is cut off from the database.
+func (m *move) abandonDuringOutage(d direction, snooze time.Duration) *outage {
+	o := new(outage)
+	hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+		if o.cutOff.Load() || o.metadataLags.Load() && c.Method == "Entries" {
+			return errors.New("no route to the database")
+		}
+		return nil
+	}}
+	handle := func(ctx context.Context, text string) error {
+		if !o.ready.Load() {
+			return subscribe.Snooze(snooze)
+		}
+		return m.handled.handle(ctx, text)
+	}
+	m.start(func(opts *cap.Options) { opts.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, d.from))
+	m.send(30)
+	next := m.start(m.slowInserts, subscribe.To("a", handle, d.to))
+	o.cutOff.Store(true)
+	for len(m.waiting()[d.target]) < 5 {
+		pass(time.Second)
+	}
+	m.must(next.Stop(m.Context()))
+	return o
+}
+
 func TestInstanceThatWasCutOffTakesBackAnAbandonedMove(t *testing.T) {
 	t.Parallel()
 	inBothDirections(t, func(m *move, d direction) {
-		var cutOff, ready atomic.Bool
-		hooks := faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
-			if cutOff.Load() {
-				return errors.New("no route to the database")
-			}
-			return nil
-		}}
-		handle := func(ctx context.Context, text string) error {
-			if !ready.Load() {
-				return subscribe.Snooze(time.Minute)
-			}
-			return m.handled.handle(ctx, text)
-		}
-		m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, d.from))
-		m.send(30)
-		next := m.start(m.slowInserts, subscribe.To("a", handle, d.to))
-		cutOff.Store(true)
-		for len(m.waiting()[d.target]) < 5 {
-			pass(time.Second)
-		}
-		m.must(next.Stop(m.Context()))
-		cutOff.Store(false)
+		o := m.abandonDuringOutage(d, time.Minute)
+		o.cutOff.Store(false)
 		pass(10 * time.Second) // it reads the definition
-		ready.Store(true)
+		o.ready.Store(true)
 		m.send(3)
 	})
 }
@@ -120,32 +129,12 @@ func TestInstanceThatWasCutOffTakesBackAnAbandonedMove(t *testing.T) {
 func TestInstanceThatWasCutOffRunsNoRowBeforeItKnowsOfAMove(t *testing.T) {
 	t.Parallel()
 	inBothDirections(t, func(m *move, d direction) {
-		var cutOff, metadataLags, ready atomic.Bool
-		hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
-			if cutOff.Load() || metadataLags.Load() && c.Method == "Entries" {
-				return errors.New("no route to the database")
-			}
-			return nil
-		}}
-		handle := func(ctx context.Context, text string) error {
-			if !ready.Load() {
-				return subscribe.Snooze(time.Second)
-			}
-			return m.handled.handle(ctx, text)
-		}
-		m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, d.from))
-		m.send(30)
-		next := m.start(m.slowInserts, subscribe.To("a", handle, d.to))
-		cutOff.Store(true)
-		for len(m.waiting()[d.target]) < 5 {
-			pass(time.Second)
-		}
-		m.must(next.Stop(m.Context()))
-		ready.Store(true)
-		metadataLags.Store(true)
-		cutOff.Store(false)
+		o := m.abandonDuringOutage(d, time.Second)
+		o.ready.Store(true)
+		o.metadataLags.Store(true)
+		o.cutOff.Store(false)
 		pass(5 * time.Second)
-		metadataLags.Store(false)
+		o.metadataLags.Store(false)
 	})
 }
 

@@ -1,6 +1,10 @@
 package rollout
 
-import "context"
+import (
+	"context"
+
+	"github.com/capbus/gocap/internal/util/notify"
+)
 
 // An instance that cannot report for a while loses a handler to the subscription of another release. When it adds
 // the handler again, that arrives as it would at Start, and its rows must move back before the instance receives.
@@ -25,9 +29,6 @@ func (g *Group) finishLateArrivals(ctx context.Context) {
 // noteScan is called after a round of a reassigner, which has read the definitions.
 func (ro *Rollout) noteScan() {
 	for _, g := range ro.groups {
-		select {
-		case g.scanned <- struct{}{}:
-		default:
-		}
+		notify.Signal(g.scanned)
 	}
 }
