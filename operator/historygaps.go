@@ -63,7 +63,7 @@ func (o *Operator) historyGaps(ctx context.Context, f Filter, instances []Instan
 	if g.periods, err = o.storedRetentions(ctx, f); err != nil {
 		return g, err
 	}
-	g.periods = append(g.periods, runningRetentions(f, instances, g.assumed)...)
+	g.periods = append(g.periods, runningRetentions(f, instances)...)
 	entries, err := o.store.FindEntries(ctx, metadata.Deletions, []string{deletionName(f.Group)})
 	if err != nil || len(entries) == 0 {
 		return g, err
@@ -98,15 +98,10 @@ func (o *Operator) storedRetentions(ctx context.Context, f Filter) (periods []re
 	return periods, nil
 }
 
-// runningRetentions returns a period for each running instance of the scope. An unreported one has the
-// assumed retention.
-func runningRetentions(f Filter, instances []Instance, assumed time.Duration) (periods []retentionPeriod) {
+// runningRetentions returns a period for each running instance of the scope.
+func runningRetentions(f Filter, instances []Instance) (periods []retentionPeriod) {
 	for _, in := range instances {
-		switch {
-		case f.Box == Received && !in.Serves(f.Group):
-		case in.SucceedMessageExpiredAfter == 0:
-			periods = append(periods, retentionPeriod{retention: assumed})
-		default:
+		if f.Box == Published || in.Serves(f.Group) {
 			periods = append(periods, retentionPeriod{retention: succeededRetention(f.Box, in.SucceedMessageExpiredAfter, in.KeepOnlyIDsFor), from: in.StartedAt})
 		}
 	}

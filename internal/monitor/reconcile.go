@@ -91,7 +91,6 @@ func (r *Reporter) followInstances(ctx context.Context, group string, stored *gr
 		for _, own := range r.program[group] { // others take them away while this instance cannot report
 			g.Add(own)
 		}
-		addReported(g, peers)
 		if r.reconciling.unsteady == 0 {
 			g.Narrow(r.runningIn(group, peers), isGone)
 		}

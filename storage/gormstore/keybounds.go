@@ -11,7 +11,7 @@ import (
 const (
 	// boundLife is how long polls of a key may skip its start, from the beginning of one that has not to their own end.
 	// An operator's retry gives an unfinished row its old seq, and Store.Reserve waits this long for it to be seen.
-	// It must exceed the second for which instances of 0.12.0 skip rows.
+	// An operator and the instances can be of different releases, so it must not change.
 	boundLife = 1250 * time.Millisecond
 	// busyKeyRows is how many rows of a key must have passed before its polls skip anything.
 	busyKeyRows = 200

@@ -13,7 +13,6 @@ import (
 	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
-	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -122,44 +121,5 @@ func TestRolesWithTheirOwnDefaultGroupsShareATopic(t *testing.T) {
 		billing := testrig.Running(t, cap.Options{DefaultGroupName: "billing"}, subscribe.To("order", chargeOrder))
 		billing.Again(t, cap.Options{DefaultGroupName: "shipping"}, subscribe.To("order", shipOrder)).Started(t)
 		wantRefusal(t, billing.Again(t, cap.Options{DefaultGroupName: "charges"}, subscribe.To("order", chargeOrder)), "has had it in group billing")
-	})
-}
-
-// The report of 0.12.0 names no handlers.
-func TestUpgradeOfRunningRolesIsNotRefused(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := onBroker(t, cap.Options{})
-		for _, topic := range []string{"order.*", "order.placed"} {
-			report := operator.Instance{ID: topic, Version: "v1", Subscriptions: []operator.Subscription{{Group: "test", Name: topic, Topic: topic, DefaultOrder: true}}}
-			testrig.MustDo(t, metadata.Open[operator.Instance](r.Store, metadata.Instances).Put(t.Context(), report.ID, report, time.Minute))
-		}
-		wantRefusal(t, beside(t, r, on("order.#")), "subscribe.Name")
-		web := beside(t, r, on("order.*")).Started(t)
-		testrig.Elapse(5 * time.Minute)
-		placeOrders(t, web, "1")
-		j := testrig.NewJournal()
-		beside(t, r, subscribe.To("order.placed", j.Handler)).Started(t)
-		testrig.Elapse(5 * time.Second)
-		j.Want(t, "1")
-	})
-}
-
-// An instance of 0.12.0 forgets a subscription a minute after its last instance, whatever the definition says.
-func TestStartAfterARollbackWaitsForTheOldRelease(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := onBroker(t, cap.Options{})
-		report := operator.Instance{ID: "old", Version: "v1", Subscriptions: []operator.Subscription{{Group: "test", Name: "#", Topic: "#", DefaultOrder: true}}}
-		testrig.MustDo(t, metadata.Open[operator.Instance](r.Store, metadata.Instances).Put(t.Context(), report.ID, report, time.Hour))
-		for i := range 2 {
-			begun := time.Now()
-			next := beside(t, r, on("#"), on("order.placed")).Started(t)
-			if took := time.Since(begun); took <= metadata.SyncInterval {
-				t.Errorf("start %d has taken %s", i+1, took)
-			}
-			testrig.MustDo(t, next.Stop(t.Context()))
-			testrig.Elapse(5 * time.Minute)
-		}
 	})
 }

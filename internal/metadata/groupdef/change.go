@@ -105,7 +105,7 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 	for i := range g.Subscriptions {
 		s := &g.Subscriptions[i]
 		variants := slices.DeleteFunc(slices.Clone(running), func(r Subscription) bool { return r.Name != s.Name })
-		// An unordered subscription, or one of 0.12.0, takes a handler without waiting, and would not finish its move.
+		// An unordered subscription takes a handler without waiting, and would not finish its move.
 		s.Gathering = slices.DeleteFunc(s.Gathering, func(handler string) bool { return g.Incumbent(s.Name, handler) != "" })
 		for _, h := range slices.Clone(s.Handlers) {
 			runs := slices.ContainsFunc(variants, func(r Subscription) bool { return r.indexOfTopic(h.Topic) >= 0 })
@@ -130,22 +130,6 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 		}
 	}
 	g.Subscriptions = slices.DeleteFunc(g.Subscriptions, func(s Subscription) bool { return len(s.Handlers) == 0 })
-}
-
-// Remove takes away a subscription, and adds to Unneeded the topics that it has had and no other one has.
-// It does that also for one that Narrow has taken away.
-func (g *Group) Remove(name string) {
-	if s := g.Subscription(name); s != nil {
-		for _, h := range s.Handlers {
-			g.remember(name, h)
-		}
-	}
-	g.Subscriptions = slices.DeleteFunc(g.Subscriptions, func(s Subscription) bool { return s.Name == name })
-	for _, f := range g.Former {
-		if f.Subscriber == name && !g.HasTopic(f.Topic) && !slices.Contains(g.Unneeded, f.Topic) {
-			g.Unneeded = append(g.Unneeded, f.Topic)
-		}
-	}
 }
 
 // remember records that a handler leaves a subscription now.
