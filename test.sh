@@ -344,7 +344,7 @@ done
 ((${#together[@]} == 0)) || add_packages integration "$skip" "${together[@]}"
 [[ ! $torture ]] || add_packages integration "$skip" ./torture
 if [[ $only_pulsar ]]; then
-	add integration "${main[@]}" "${detector[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.](4|12)[.]0\$/pulsar" ./brokers ./torture ./upgrade
+	add integration "${main[@]}" "${detector[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.](4|13)[.]0\$/pulsar" ./brokers ./torture ./upgrade
 fi
 [[ ${GOCAP_FULL:-} != 1 || $selected ]] || add . ./test.sh -part timed
 
