@@ -185,6 +185,15 @@ func (m *member) insertFirst(ctx context.Context, docs []*message) (n int, dupli
 
 // unknown returns the messages whose identity is not in the inbox.
 func (m *member) unknown(ctx context.Context, docs []*message) ([]*message, error) {
+	holders, err := m.holders(ctx, docs)
+	return slices.DeleteFunc(slices.Clone(docs), func(d *message) bool {
+		_, known := holders[d.identity()]
+		return known
+	}), err
+}
+
+// holders returns the ids of the stored messages with these identities, and perhaps of others.
+func (m *member) holders(ctx context.Context, docs []*message) (map[identity]uuid, error) {
 	values := func(field func(*message) string) bson.M {
 		return in(slices.Compact(slices.Sorted(slices.Values(mapped(docs, field)))))
 	}
@@ -195,11 +204,11 @@ func (m *member) unknown(ctx context.Context, docs []*message) ([]*message, erro
 		"topic":      values(func(d *message) string { return d.Topic }),
 		"message_id": values(func(d *message) string { return d.MessageID }),
 	}, options.Find().SetHint(indexIdentity).SetProjection(fields("group", "subscriber", "topic", "message_id")))
-	known := make(map[identity]bool, len(found))
+	holders := make(map[identity]uuid, len(found))
 	for _, d := range found {
-		known[d.identity()] = true
+		holders[d.identity()] = d.ID
 	}
-	return slices.DeleteFunc(slices.Clone(docs), func(d *message) bool { return known[d.identity()] }), err
+	return holders, err
 }
 
 // Unmatched implements storage.Member.
