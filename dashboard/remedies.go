@@ -21,6 +21,7 @@ func noteRemedies(service string, about condition.Subject) map[condition.Kind]re
 		condition.Failing:           retrying,
 		condition.AllFailed:         retrying,
 		condition.BreakerOpen:       retrying,
+		condition.EarlierRows:       retrying,
 		condition.FailedPermanently: failures,
 		condition.Parked:            failures,
 		condition.Held:              page("Messages", "messages", "group", about.Group, "state", "failed"),

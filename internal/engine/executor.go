@@ -47,6 +47,9 @@ type Row struct {
 	slot     *slot             // set once the gate has admitted the row
 }
 
+// QueuedAt returns since when the row has waited for a worker.
+func (r *Row) QueuedAt() time.Time { return r.queued }
+
 // Success returns the outcome of a row that has succeeded, with the given retention.
 func (r *Row) Success(keep time.Duration) storage.Outcome {
 	return storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: keep, Compact: r.Compact}

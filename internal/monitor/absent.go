@@ -28,7 +28,7 @@ func (r *Reporter) noteAbsent(groups groupdef.Groups, peers []operator.Instance)
 			}
 		}
 	}
-	r.e.Consumer.Rollout().SetAbsent(groups, absent)
+	r.e.Consumer.Rollout().SetAbsent(absent)
 }
 
 // absentNotes describes the backlog of each subscription that has no instance. e may be nil.

@@ -88,6 +88,9 @@ func (r *Reporter) followInstances(ctx context.Context, group string, stored *gr
 		return syncs > patientSyncs || syncs > 0 && !inOrder
 	}
 	follow := func(g *groupdef.Group, peers []operator.Instance) {
+		if r.reconciling.unsteady == 0 {
+			r.claim(g, peers)
+		}
 		for _, own := range r.program[group] { // others take them away while this instance cannot report
 			g.Add(own)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -42,31 +41,19 @@ func (m *move) waiting() map[string][]string {
 	return ids
 }
 
-func TestOtherRolesReceiveOnceTheSubscriptionOfAnAbandonedMoveIsRemoved(t *testing.T) {
+func TestAnotherRoleReceivesAndFinishesAnAbandonedMove(t *testing.T) {
 	t.Parallel()
 	inBothDirections(t, func(m *move, d direction) {
-		var served journal
-		web := m.start(nil, subscribe.To("web", served.handle))
 		m.must(m.begin(d.from, d.to).Stop(m.Context()))
-		pass(time.Minute)
-		var sending sync.WaitGroup
-		sending.Go(func() { m.deliver("k", "web 1") })
-		pass(time.Minute)
-		m.wantCalls(&served)
-		waiting := m.waiting()
-		if len(waiting) != 2 {
-			m.Errorf("got the waiting messages %q, want some in two subscriptions", waiting)
-		}
-		wantText(m.service, web.Health(m.Context()).Notes, "or remove subscription "+d.target+" if")
-
-		_, err := m.operator.RemoveSubscription(m.Context(), operator.SubscriptionID{Group: "test", Subscriber: d.target}, operator.RemoveOptions{})
-		m.must(err)
-		sending.Wait()
-		pass(time.Minute)
+		var served journal
+		m.start(nil, subscribe.To("web", served.handle))
+		m.deliver("k", "web 1")
+		pass(time.Second)
 		m.wantCalls(&served, "web 1")
-
-		// The removal has given up only the messages that had moved.
-		m.sent = slices.DeleteFunc(m.sent, func(text string) bool { return slices.Contains(waiting[d.target], text) })
+		pass(15 * time.Second)
+		if waiting := m.waiting(); len(waiting) != 1 || len(waiting[d.target]) == 0 || m.definition().HasArrivals() {
+			m.Errorf("got the waiting messages %q, want all in %s, and no arrival in %+v", waiting, d.target, m.definition())
+		}
 		m.release(d.to)
 	})
 }
@@ -106,7 +93,7 @@ func (m *move) abandonDuringOutage(d direction, snooze time.Duration) *outage {
 	}
 	m.start(func(opts *cap.Options) { opts.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", handle, d.from))
 	m.send(30)
-	next := m.start(m.slowInserts, subscribe.To("a", handle, d.to))
+	next := m.start(m.slowMoves, subscribe.To("a", handle, d.to))
 	o.cutOff.Store(true)
 	for len(m.waiting()[d.target]) < 5 {
 		pass(time.Second)
@@ -138,22 +125,15 @@ func TestInstanceThatWasCutOffRunsNoRowBeforeItKnowsOfAMove(t *testing.T) {
 	})
 }
 
-func TestReleaseThatDropsAMovingHandlerReceivesOnceItsSubscriptionIsRemoved(t *testing.T) {
+func TestReleaseThatDropsAMovingHandlerKeepsReceiving(t *testing.T) {
 	t.Parallel()
 	inService(t, func(s *service) {
 		m := &move{service: s}
 		s.must(m.begin(subscribe.OrderedWith("first"), subscribe.Ordered()).Stop(s.Context()))
 		var remaining journal
-		last := s.start(nil, subscribe.To("b", remaining.handle, subscribe.OrderedWith("first")))
-		var sending sync.WaitGroup
-		sending.Go(func() { s.deliver("other key", "b 1") })
-		pass(2 * time.Minute)
-		wantText(s, last.Health(s.Context()).Notes, "or remove subscription a if")
-
-		_, err := s.operator.RemoveSubscription(s.Context(), operator.SubscriptionID{Group: "test", Subscriber: "a"}, operator.RemoveOptions{})
-		s.must(err)
-		sending.Wait()
-		pass(2 * time.Minute)
+		s.start(nil, subscribe.To("b", remaining.handle, subscribe.OrderedWith("first")))
+		s.deliver("k", "b 1")
+		pass(5 * time.Second)
 		s.wantCalls(&remaining, "b 1")
 	})
 }

@@ -42,17 +42,24 @@ func (m *move) release(order subscribe.Option) *cap.Bus {
 		time.Sleep(3 * time.Second)
 		return m.handled.handle(ctx, text)
 	}
-	return m.start(m.slowInserts, subscribe.To("a", handle, order),
+	return m.start(m.slowMoves, subscribe.To("a", handle, order),
 		subscribe.To("b", handle, subscribe.OrderedWith("first")), subscribe.To("c", handle, subscribe.OrderedWith("second")))
 }
 
-func (m *move) slowInserts(o *cap.Options) {
-	hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
-		if c.Method == "Accept" {
-			time.Sleep(time.Second)
-		}
-		return nil
-	}}
+// slowMoves lets an instance move one row a second, so that a test can interrupt it.
+func (m *move) slowMoves(o *cap.Options) {
+	hooks := faultstore.Hooks{
+		Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Method == "Relabel" {
+				time.Sleep(time.Second)
+			}
+			return nil
+		},
+		List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			p.Limit = 1
+			return m.store.List(ctx, f, p)
+		},
+	}
 	o.Storage = faultstore.Wrap(m.store, hooks)
 }
 
@@ -71,6 +78,9 @@ func (m *move) begin(from, to subscribe.Option) *cap.Bus {
 	next := m.release(to)
 	m.must(old.Stop(m.Context()))
 	pass(12 * time.Second)
+	if waiting := m.waiting(); len(waiting) != 2 {
+		m.Fatalf("got the waiting messages %q, want some in two subscriptions", waiting)
+	}
 	return next
 }
 
@@ -123,33 +133,16 @@ func TestScanMovesNoRowAheadOfOneThatItHasPassed(t *testing.T) {
 		}
 		m.send(3)
 		m.must(lastOfB.Stop(m.Context()))
-		m.start(m.slowInserts, subscribe.To("a", m.handled.handle), subscribe.To("b", new(journal).handle))
+		m.start(m.slowMoves, subscribe.To("a", m.handled.handle), subscribe.To("b", new(journal).handle))
 		pass(3 * time.Second)
 		m.must(lastOfA.Stop(m.Context()))
-	})
-}
-
-func TestRollbackRepeatsNothingThatWasCopiedButNotDeleted(t *testing.T) {
-	t.Parallel()
-	inMove(t, "the deletions are lost", func(m *move) {
-		hooks := faultstore.Hooks{Settle: func(ctx context.Context, member faultstore.Member, outcomes []storage.Outcome) ([]storage.ID, error) {
-			return member.Settle(ctx, slices.DeleteFunc(slices.Clone(outcomes), func(o storage.Outcome) bool { return o.After < 0 })...)
-		}}
-		old := m.release(subscribe.OrderedWith("first"))
-		m.send(30)
-		next := m.start(func(o *cap.Options) { o.Storage = faultstore.Wrap(m.store, hooks) }, subscribe.To("a", m.handled.handle))
-		m.must(old.Stop(m.Context()))
-		pass(20 * time.Second)
-		m.must(next.Stop(m.Context()))
-		m.release(subscribe.OrderedWith("first"))
-		m.send(3)
 	})
 }
 
 func TestAnotherRoleOvertakesNothingWhileAMoveHasNoInstance(t *testing.T) {
 	t.Parallel()
 	inMove(t, "the mover returns", func(m *move) {
-		m.start(nil, subscribe.To("web", new(journal).handle))
+		m.start(m.slowMoves, subscribe.To("web", new(journal).handle))
 		m.must(m.begin(subscribe.OrderedWith("first"), subscribe.Ordered()).Stop(m.Context()))
 		pass(time.Minute)
 		var sending sync.WaitGroup
@@ -182,9 +175,9 @@ func TestAnotherRoleLearnsThatARoleReturnsWithAMovedHandler(t *testing.T) {
 	})
 }
 
-func TestTwoRolesThatEachMoveAHandlerReceiveOnceOneHasFinished(t *testing.T) {
+func TestTwoRolesThatEachMoveAHandlerKeepReceiving(t *testing.T) {
 	t.Parallel()
-	inMove(t, "the other is still in its rollout", func(m *move) {
+	inMove(t, "both are in their rollouts", func(m *move) {
 		m.queue = memqueue.New(memqueue.Config{Linger: time.Hour}) // like a broker, it keeps the bindings
 		var billed journal
 		m.start(nil, subscribe.To("bill", billed.handle, subscribe.OrderedWith("bills")))
@@ -192,23 +185,20 @@ func TestTwoRolesThatEachMoveAHandlerReceiveOnceOneHasFinished(t *testing.T) {
 		m.send(30)
 		m.start(nil, subscribe.To("bill", billed.handle))
 		m.release(subscribe.Ordered())
-		var sending sync.WaitGroup
-		sending.Go(func() {
-			m.send(3)
-			m.deliver("k", "bill 1", "bill 2")
-		})
-		pass(2 * time.Minute)
-		m.wantCalls(&billed)
-		wantText(m.service, old.Health(m.Context()).Notes, "finish the rollout")
+		m.send(3)
+		m.deliver("k", "bill 1", "bill 2")
+		pass(3 * time.Second)
+		m.wantCalls(&billed, "bill 1", "bill 2")
 
 		m.must(old.Stop(m.Context()))
-		sending.Wait()
-		pass(time.Minute)
-		m.wantCalls(&billed, "bill 1", "bill 2")
+		pass(7 * time.Second)
+		m.deliver("k", "bill 3")
+		pass(3 * time.Second)
+		m.wantCalls(&billed, "bill 3")
 	})
 }
 
-func TestTwoReleasesThatWaitForEachOtherReceiveOnceOneRemains(t *testing.T) {
+func TestTwoReleasesThatEachMoveAHandlerKeepReceiving(t *testing.T) {
 	t.Parallel()
 	inMove(t, "each has a handler where the first release had it", func(m *move) {
 		own, shared := subscribe.Ordered(), subscribe.OrderedWith("shared")
@@ -217,14 +207,16 @@ func TestTwoReleasesThatWaitForEachOtherReceiveOnceOneRemains(t *testing.T) {
 		}
 		first := release(shared, shared)
 		superseded := release(own, shared)
-		last := release(shared, own)
+		release(shared, own)
 		m.send(3)
 		m.must(first.Stop(m.Context()))
-		var sending sync.WaitGroup
-		sending.Go(func() { m.send(3) })
-		pass(time.Minute)
-		wantText(m.service, last.Health(m.Context()).Notes, "finish the rollout")
+		m.send(3)
+		pass(3 * time.Second)
+		m.wantCalls(&m.handled, m.sent...)
+		m.sent = nil
 		m.must(superseded.Stop(m.Context()))
-		sending.Wait()
+		m.deliver("k", "b 1")
+		pass(20 * time.Second)
+		m.wantCalls(&m.handled, "b 1")
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,24 +23,36 @@ import (
 
 func TestRandomRolloutsOfSharedOrdersKeepEachHandlersOrder(t *testing.T) {
 	t.Parallel()
-	forRandomRollouts(t, 2, 0)
+	forRandomRollouts(t, rolloutPlan{releases: 2})
 }
 
 // The storage is slow, so that instances start and stop while rows move.
 func TestRandomRolloutsOfThreeReleasesKeepEachHandlersOrder(t *testing.T) {
 	t.Parallel()
-	forRandomRollouts(t, 3, 100*time.Millisecond)
+	forRandomRollouts(t, rolloutPlan{releases: 3, latency: 100 * time.Millisecond})
 }
 
-func forRandomRollouts(t *testing.T, releases int, latency time.Duration) {
+// An instance that loses the database is stopped without it, which is what a kill looks like to the others.
+func TestRandomRolloutsWithKillsKeepEachHandlersOrder(t *testing.T) {
+	t.Parallel()
+	forRandomRollouts(t, rolloutPlan{releases: 3, latency: 20 * time.Millisecond, kills: true})
+}
+
+type rolloutPlan struct {
+	releases int
+	latency  time.Duration // of each call of the storage
+	kills    bool
+}
+
+func forRandomRollouts(t *testing.T, plan rolloutPlan) {
 	t.Helper()
 	for seed := range testenv.Sized(12, 3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			inService(t, func(s *service) {
 				s.queue = memqueue.New(memqueue.Config{Linger: time.Hour})
-				r := &rollouts{service: s, latency: latency, random: rand.New(rand.NewPCG(uint64(seed), 0))} //nolint:gosec // the seed makes a run repeatable
-				r.run(releases)
+				r := &rollouts{service: s, rolloutPlan: plan, random: rand.New(rand.NewPCG(uint64(seed), 0))} //nolint:gosec // the seed makes a run repeatable
+				r.run(plan.releases)
 			})
 		})
 	}
@@ -49,9 +61,9 @@ func forRandomRollouts(t *testing.T, releases int, latency time.Duration) {
 // rollouts starts and stops instances of several releases, and pauses their group, while messages of one key arrive.
 type rollouts struct {
 	*service
+	rolloutPlan
 
 	random  *rand.Rand
-	latency time.Duration   // of each call of the storage
 	apart   map[string]bool // the topics that some release has outside the shared order
 	handled journal
 	running []*instanceOfRelease
@@ -62,6 +74,7 @@ type instanceOfRelease struct {
 	*cap.Bus
 
 	release int
+	killed  *atomic.Bool
 }
 
 func (r *rollouts) run(count int) {
@@ -94,21 +107,20 @@ func (r *rollouts) run(count int) {
 		}
 	}
 	r.setPaused(false)
-	awaitSent := sync.OnceFunc(func() { r.must(<-sent) })
-	if count == 2 { // one of them receives, whereas two successors of a release may wait for each other
-		awaitSent()
-	}
+	r.must(<-sent)
 	for i, in := range slices.Backward(slices.Clone(r.running)) {
 		if in.release != r.running[0].release {
 			r.stopOne(i)
 		}
 	}
-	awaitSent()
 	pass(5 * time.Minute)
 
 	byOrder := func(a, b string) int { return strings.Compare(r.orderOf(a[:1]), r.orderOf(b[:1])) }
 	got := r.handled.take()
 	slices.SortStableFunc(got, byOrder)
+	if r.kills { // these handlers have no transaction, so a call repeats if its success was not stored
+		got = slices.Compact(got)
+	}
 	slices.SortStableFunc(texts, byOrder)
 	if !slices.Equal(got, texts) {
 		r.Errorf("got the calls %q, want %q", got, texts)
@@ -142,19 +154,27 @@ func (r *rollouts) newRelease(topics []string) (subs []subscribe.Subscription) {
 func quiet(o *cap.Options) { o.Logger = slog.New(slog.DiscardHandler) }
 
 func (r *rollouts) startOne(releases [][]subscribe.Subscription, release int) {
+	killed := new(atomic.Bool)
 	slow := faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
 		time.Sleep(r.latency)
+		if killed.Load() {
+			return errors.New("the process is dead")
+		}
 		return nil
 	}}
 	options := func(o *cap.Options) {
 		quiet(o)
 		o.Storage = faultstore.Wrap(r.store, slow)
 	}
-	r.running = append(r.running, &instanceOfRelease{r.start(options, releases[release]...), release})
+	r.running = append(r.running, &instanceOfRelease{r.start(options, releases[release]...), release, killed})
 }
 
 func (r *rollouts) stopOne(i int) {
-	r.must(r.running[i].Stop(r.Context()))
+	in := r.running[i]
+	in.killed.Store(r.kills && r.random.IntN(2) == 0)
+	if err := in.Stop(r.Context()); !in.killed.Load() {
+		r.must(err)
+	}
 	r.running = slices.Delete(r.running, i, i+1)
 }
 

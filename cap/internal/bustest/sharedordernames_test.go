@@ -73,7 +73,7 @@ func TestOldMessagesFollowTheirHandlerIntoAnOrder(t *testing.T) {
 
 		s.start(brief, append(j.products(subscribe.Sequential("products")), all)...)
 		s.deliver("", "deleted 1")
-		pass(time.Minute)
+		pass(2 * time.Minute) // the moved message still snoozes
 		s.wantCalls(&j, "created 1", "deleted 1")
 		res, err := s.operator.Retry(s.Context(), operator.Received, failed.ID)
 		s.must(err)
@@ -207,20 +207,18 @@ func TestRolloutOutOfASharedOrderOvertakesNothing(t *testing.T) {
 				texts := slices.DeleteFunc(lifecycles(0, 100), func(text string) bool { return text[0] == 'd' })
 				first := s.start(nil, release(c.before, c.before)...)
 				s.deliver("k", texts[:80]...)
-				next := s.start(nil, release(c.created, c.deleted)...)
+				s.start(nil, release(c.created, c.deleted)...)
 				restarted := s.start(nil, release(c.before, c.before)...)
 				s.start(nil, release(c.created, c.deleted)...)
 				s.must(first.Stop(s.Context()))
 				pass(15 * time.Second)
 				s.deliver("k", texts[80:90]...)
 				pass(time.Second)
-				notes := next.Health(s.Context()).Notes
 				s.must(restarted.Stop(s.Context()))
 				s.deliver("k", texts[90:]...)
 				s.deliver("k", texts...)
 				pass(3 * time.Minute)
 				s.wantCalls(&j, texts...)
-				wantText(s, notes, "finish the rollout")
 			})
 		})
 	}
@@ -256,7 +254,7 @@ func TestDatabaseOutageDoesNotEndARolloutOutOfAnOrder(t *testing.T) {
 			return func(o *cap.Options) { o.Storage = faultstore.Wrap(s.store, hooks) }
 		}
 		s.start(unless(&oldIsCutOff), j.products(subscribe.OrderedWith("products"))...)
-		next := s.start(unless(&nextIsCutOff), j.products()...)
+		s.start(unless(&nextIsCutOff), j.products()...)
 		oldIsCutOff.Store(true)
 		nextIsCutOff.Store(true)
 		pass(5 * time.Minute)
@@ -267,7 +265,6 @@ func TestDatabaseOutageDoesNotEndARolloutOutOfAnOrder(t *testing.T) {
 		s.deliver("k", lifecycles(0, 5)...)
 		pass(time.Minute)
 		s.wantCalls(&j, lifecycles(0, 5)...)
-		wantText(s, next.Health(s.Context()).Notes, "finish the rollout")
 	})
 }
 
@@ -281,7 +278,7 @@ func TestRollbackBeforeTheRowsHaveMovedOvertakesNothing(t *testing.T) {
 		s.deliver("k", texts[:35]...)
 		_, err := s.operator.Pause(s.Context(), "test", operator.PauseOptions{})
 		s.must(err)
-		next := s.start(nil, j.products()...)
+		s.start(nil, j.products()...)
 		s.must(first.Stop(s.Context()))
 		pass(15 * time.Second)
 		s.start(nil, before...)
@@ -292,7 +289,6 @@ func TestRollbackBeforeTheRowsHaveMovedOvertakesNothing(t *testing.T) {
 		s.deliver("k", texts[35:]...)
 		pass(time.Minute)
 		s.wantCalls(&j, texts...)
-		wantText(s, next.Health(s.Context()).Notes, "finish the rollout")
 	})
 }
 
@@ -319,13 +315,12 @@ func TestAnotherRoleReceivesWhileAnArrivingHandlerHasNoInstance(t *testing.T) {
 	inService(t, func(s *service) {
 		var j, audited journal
 		audit := subscribe.To("#", audited.handle)
-		web := s.start(nil, audit)
+		s.start(nil, audit)
 		old := s.start(nil, append(j.products(subscribe.OrderedWith("products")), audit)...)
 		next := s.start(nil, append(j.products(), audit)...)
 		s.deliver("k", "deleted 1")
 		pass(10 * time.Second)
 		s.wantCalls(&audited, "deleted 1")
-		wantText(s, web.Health(s.Context()).Notes, "finish the rollout")
 
 		s.must(next.Stop(s.Context()))
 		s.must(old.Stop(s.Context()))

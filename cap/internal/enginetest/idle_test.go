@@ -60,8 +60,8 @@ func TestIdleBusQueriesOncePerPollInterval(t *testing.T) {
 				counter.reset()
 				testrig.Elapse(time.Minute)
 				asked := counter.reset()
-				if asked[storage.Inbox]["List"] == 1 { // the scan for changed subscriptions, once a minute
-					delete(asked[storage.Inbox], "List")
+				if asked[storage.Inbox]["WaitingBySubscription"] == 1 { // the scan for changed subscriptions, once a minute
+					delete(asked[storage.Inbox], "WaitingBySubscription")
 				}
 				for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
 					n := 0

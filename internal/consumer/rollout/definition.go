@@ -3,6 +3,7 @@ package rollout
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
@@ -16,55 +17,70 @@ import (
 type definition struct {
 	*groupdef.Group
 
-	// lacking has the handlers that this instance lacks. Those in shared orders come late, and arriving ones last.
+	// since is when this instance has first seen the revision, or the end of its arrivals.
+	since time.Time
+	// lacking has the handlers that this instance lacks, or has in another subscription.
 	lacking []lackingHandler
-	// hasMoves is true if a handler is or was in more than one subscription.
+	// lost has the topics that a subscription has lost recently, and may regain.
+	lost []lackingHandler
+	// arriving has the subscriptions whose earlier rows have yet to move.
+	arriving map[string]bool
+	// differs is true if this instance has a topic in a subscription that lacks it here.
+	differs bool
+	// hasMoves is true if a handler has been in more than one subscription.
 	hasMoves bool
-	// gathers is true if the rows of a handler have begun to move.
-	gathers bool
+	// onlyOwnKeys has the shared orders for which hasOtherKeys has been false.
+	onlyOwnKeys sync.Map
 }
 
 // lackingHandler has what decides the rows of a handler.
 type lackingHandler struct {
-	name   string
 	route  attempt.Route
 	relays bool
+	until  time.Time // of a lost topic
 }
 
 // defined returns the definition as last read.
 func (g *Group) defined() *definition {
 	stored := g.ro.cfg.Definitions.Latest().Of(g.name)
-	d := g.definition.Load()
-	if d == nil || d.Group != stored {
-		d = g.compare(stored)
-		g.definition.Store(d)
+	last := g.definition.Load()
+	if last != nil && last.Group == stored {
+		return last
 	}
+	d := g.compare(stored)
+	if last != nil && last.Revision == d.Revision && last.HasArrivals() == d.HasArrivals() {
+		d.since = last.since
+	} else if d.HasArrivals() {
+		g.ro.Wake()
+	}
+	g.definition.Store(d)
 	return d
 }
 
 func (g *Group) compare(stored *groupdef.Group) *definition {
-	d := &definition{Group: stored}
-	var inOrders, arriving []lackingHandler
-	for _, s := range stored.Subscriptions {
+	d := &definition{Group: stored, since: time.Now(), arriving: map[string]bool{}}
+	for i := range stored.Subscriptions {
+		s := &stored.Subscriptions[i]
 		own := g.ro.queues[queueKey{g.name, s.Name}]
-		d.gathers = d.gathers || len(s.Gathering) > 0
+		d.arriving[s.Name] = len(s.Arriving) > 0
 		for _, h := range s.Handlers {
 			d.hasMoves = d.hasMoves || len(stored.SubscribersOf(h.Name, time.Time{})) > 1
-			if own != nil && slices.Contains(own.Topics(), h.Topic) {
-				continue
-			}
-			lacking := lackingHandler{name: h.Name, relays: s.Relays, route: definedRoute(&s, h)}
-			switch {
-			case s.Awaits(h.Name):
-				arriving = append(arriving, lacking)
-			case s.SharesOrder():
-				inOrders = append(inOrders, lacking)
-			default:
-				d.lacking = append(d.lacking, lacking)
+			if isOwn := own != nil && slices.Contains(own.Topics(), h.Topic); !isOwn && stored.Home(h) == s {
+				d.lacking = append(d.lacking, lackingHandler{relays: s.Relays, route: definedRoute(s, h)})
 			}
 		}
 	}
-	d.lacking = slices.Concat(d.lacking, inOrders, arriving)
+	for _, f := range stored.Former {
+		s := stored.Subscription(f.Subscriber)
+		if s != nil && f.Name == s.Name && !s.SharesOrder() && !s.Relays && !s.BrokerRetry && !stored.IsElsewhere(s.Name, f.Handler) {
+			d.lost = append(d.lost, lackingHandler{route: definedRoute(s, f.Handler), until: f.Until.Add(g.ro.cfg.UnhandledAfter)})
+		}
+	}
+	d.lost = slices.DeleteFunc(d.lost, func(h lackingHandler) bool { return time.Now().After(h.until) })
+	for _, rt := range g.routes {
+		s := stored.Subscription(rt.Name)
+		d.differs = d.differs || s == nil || slices.ContainsFunc(rt.Topics(), func(topic string) bool { return !slices.Contains(s.Topics(), topic) })
+	}
 	return d
 }
 
@@ -76,12 +92,15 @@ func definedRoute(s *groupdef.Subscription, h groupdef.Handler) attempt.Route {
 	}
 }
 
-// RecordsForOthers returns the unowned rows of a message for the defined subscriptions that own does not cover.
-// A handler that is in two subscriptions during a rollout gets one row. A faulty message gets only the rows that
-// hold its key, and no failure callback for them.
+// RecordsForOthers returns the unowned rows of a message for the defined subscriptions that own does not cover, after
+// it has sent own to their homes. A faulty message gets only the rows that hold its key, and no failure callback for them.
+//
+// A subscription also gets the messages of a topic that it has lost. Otherwise a short absence of the only instance
+// with that topic would make it miss them, or get them behind later ones.
 func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record, keys orderkey.Keys) []*storage.Record {
 	d := g.defined()
-	if len(d.lacking) == 0 {
+	g.sendHome(own, func(*storage.Record) orderkey.Keys { return keys })
+	if len(d.lacking)+len(d.lost) == 0 {
 		return nil
 	}
 	base := *message
@@ -90,14 +109,19 @@ func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record,
 	base.FaultCallback = false
 	base.Shared = true
 	all := slices.Clip(own)
-	for i := range d.lacking {
-		h := &d.lacking[i]
-		covers := func(rec *storage.Record) bool {
-			return h.relays || rec.Subscriber == h.route.Name || d.hasMoves && g.handlerOf(rec) == h.name
-		}
+	add := func(h *lackingHandler) {
+		covers := func(rec *storage.Record) bool { return h.relays || rec.Subscriber == h.route.Name }
 		needsRow := base.Fault == "" || h.route.Holds && keys.For(&h.route) != ""
 		if needsRow && h.route.Matches(base.Topic) && !slices.ContainsFunc(all, covers) {
 			all = append(all, keys.Record(&h.route, &base))
+		}
+	}
+	for i := range d.lacking {
+		add(&d.lacking[i])
+	}
+	for i := range d.lost {
+		if h := &d.lost[i]; base.Fault == "" && time.Now().Before(h.until) {
+			add(h)
 		}
 	}
 	return all[len(own):]
@@ -114,20 +138,6 @@ func (g *Group) OthersTake(topic string) bool {
 	return false
 }
 
-// handlerOf returns the name of a row's handler.
-func (g *Group) handlerOf(rec *storage.Record) string {
-	if rt := g.ro.routeOf(rec); rt != nil && rt.Matches(rec.Topic) {
-		return rt.HandlerOf(rec.Topic).Name
-	}
-	lacking := g.defined().lacking
-	for i := range lacking {
-		if h := &lacking[i]; h.route.Name == rec.Subscriber && h.route.Matches(rec.Topic) {
-			return h.name
-		}
-	}
-	return rec.Subscriber
-}
-
 // HasPeers reports whether the group has a handler that this instance lacks.
 func (g *Group) HasPeers() bool { return len(g.defined().lacking) > 0 }
 
@@ -140,6 +150,19 @@ func (g *Group) PeerOrders() (byDefault, chosen bool) {
 		chosen = chosen || rt.Ordered && !rt.DefaultOrder
 	}
 	return byDefault, chosen
+}
+
+// SetAbsent says which subscriptions of the definitions have no instance.
+func (ro *Rollout) SetAbsent(subscriptions []storage.SubscriptionName) {
+	ro.absent.Store(&subscriptions)
+}
+
+// Absent returns the subscriptions of the last SetAbsent, which must not be changed.
+func (ro *Rollout) Absent() []storage.SubscriptionName {
+	if a := ro.absent.Load(); a != nil {
+		return *a
+	}
+	return nil
 }
 
 // SetServedElsewhere says which groups other instances have a subscription in.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -14,14 +15,13 @@ import (
 // maxOfferWait bounds the time between two offers of a row to other instances.
 const maxOfferWait = 15 * time.Second
 
-// PassOn takes a row in flight whose topic this instance's subscription of that name lacks, or that MustFollow. While
-// the row belongs in that subscription, it offers it to the other instances.
+// PassOn takes a row in flight that this instance's subscription of that name may not run. While the row belongs
+// in that subscription, it offers it to the other instances.
 func (g *Group) PassOn(ctx context.Context, r *engine.Row) {
 	bounded, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	_, err := g.ro.cfg.Definitions.Read(bounded) // the row may be newer than the last read
-	hasLeft := !g.defined().Subscription(r.Subscriber).Overlaps(r.Topic) || g.MustFollow(r.Record)
-	if err == nil && hasLeft && g.clearAway(ctx, r) {
+	if err == nil && !g.defined().Subscription(r.Subscriber).Overlaps(r.Topic) && g.clearAway(bounded, r) {
 		return
 	}
 	wait := min(r.Age/2, maxOfferWait)
@@ -34,22 +34,46 @@ func (g *Group) PassOn(ctx context.Context, r *engine.Row) {
 	g.ro.cfg.Executor.Release(r)
 }
 
-// clearAway frees the key of a row whose topic has left its subscription. It reports false after an error, and
-// for a row that another instance must move.
+// clearAway frees the key of a row whose topic has left its subscription. It reports false if the row is still there.
 func (g *Group) clearAway(ctx context.Context, r *engine.Row) bool {
-	switch targets := g.targets(r.Record); {
-	case len(targets) > 0:
-		to := g.destinations(ctx, r.Record, targets)
-		if len(to) == 0 {
-			return false
-		}
-		g.reassign(ctx, r, to)
-	case g.MustFollow(r.Record) || g.defined().movesElsewhere(r.Subscriber, r.Topic):
-		return false
+	var cleared bool
+	switch _, hasHome := g.homeOf(r.Record); {
+	case hasHome:
+		cleared, _ = g.moveHome(ctx, r.Lease, r.Record)
 	case r.Key != "" && g.ro.routeOf(r.Record).SharesOrder(): // if its handler returns, later messages will have overtaken it
 		g.ro.EndUnserved(r) //nolint:contextcheck // it logs with the context of the row's lease
+		return true
 	default:
-		return g.setAside(ctx, r)
+		cleared = g.setAside(ctx, r) == nil
 	}
-	return true
+	if cleared {
+		g.ro.cfg.Executor.Done(r)
+	}
+	return cleared
+}
+
+// setAside lets a row wait for UnhandledAfter under another subscriber. It is postponed, because a row that is due
+// looks like a stall.
+func (g *Group) setAside(ctx context.Context, r *engine.Row) error {
+	if _, err := r.Lease.Settle(ctx, storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: g.ro.cfg.UnhandledAfter}); err != nil {
+		return err
+	}
+	return r.Lease.Relabel(ctx, storage.Label{ID: r.ID, Subscriber: groupdef.SetAsideName(r.Subscriber), Key: r.Key})
+}
+
+// wasNotMissed reports whether a row was only stored in case its subscription regained the topic, and another
+// subscription has had its message. After a deliberate change of topics, such rows must not end as failed.
+func (g *Group) wasNotMissed(ctx context.Context, rec *storage.Record) bool {
+	d := g.defined()
+	if lostAt, lost := d.lostAt(rec); !lost || rec.Age > time.Since(lostAt) {
+		return false
+	}
+	var others []*storage.Record
+	for _, s := range d.Subscriptions {
+		if s.Overlaps(rec.Topic) {
+			others = append(others, underName(s.Name, rec))
+		}
+	}
+	stored, _ := g.identity.InVersions(ctx, []string{rec.Version}, others) // it fails only when ctx has ended
+	return stored[rec.ID]
 }

@@ -16,9 +16,24 @@ import (
 // maxCheckedKeys is the most unfinished keys among which HasOnlyOwnKeys looks for an old one.
 const maxCheckedKeys = 200
 
-// ContinueKeys gives records the stored key under which earlier messages of their key wait, if there is one. It
-// is called directly before their insert, and reads nothing unless a subscription has mixed keys.
-func (g *Group) ContinueKeys(ctx context.Context, lease *engine.Lease, recs []*storage.Record) error {
+// BeforeInsert is called directly before each attempt to insert records, within its timeout. It makes them obey the
+// current definition, however long ago they were made.
+func (g *Group) BeforeInsert(ctx context.Context, lease *engine.Lease, recs []*storage.Record) error {
+	if err := g.ro.readDefinitions(ctx); err != nil {
+		return err
+	}
+	g.sendHome(recs, g.keysOfRow)
+	for _, rec := range recs {
+		if g.AwaitsRows(rec.Subscriber) && rec.Key != "" && len(g.defined().Subscription(rec.Subscriber).Gathering) > 0 {
+			return errCopying
+		}
+	}
+	return g.continueKeys(ctx, lease, recs)
+}
+
+// continueKeys gives records the stored key under which earlier messages of their key wait, if there is one. It
+// reads nothing unless a subscription has mixed keys.
+func (g *Group) continueKeys(ctx context.Context, lease *engine.Lease, recs []*storage.Record) error {
 	for _, s := range g.defined().Subscriptions {
 		if !s.MixedKeys {
 			continue

@@ -1,125 +1,127 @@
 package rollout
 
 import (
-	"cmp"
 	"context"
-	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/message/pattern"
-	"github.com/capbus/gocap/internal/util/backoff"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
 )
 
-// targets returns this instance's subscriptions to which a row must move. A row follows its handler, once the
-// definition no longer has the row's topic under the row's subscriber. One that was imported from .NET CAP has only
-// a default name, and moves to all that match. A row of a broadcast or reply moves to any, because it serves all.
-func (g *Group) targets(rec *storage.Record) []*attempt.Route {
-	d := g.defined()
-	if d.Subscription(rec.Subscriber).Overlaps(rec.Topic) && !g.MustFollow(rec) {
+// moveHome relabels those rows in flight whose home is elsewhere, and reports whether that were all.
+func (g *Group) moveHome(ctx context.Context, lease *engine.Lease, recs ...*storage.Record) (all bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
+	defer cancel()
+	if err := g.ro.readDefinitions(ctx); err != nil {
+		return false, err
+	}
+	var labels []storage.Label
+	var resumed []storage.Outcome
+	for _, rec := range recs {
+		to, found := g.homeOf(rec)
+		if !found || to.Name == rec.Subscriber || to.copies(rec) {
+			continue
+		}
+		label := storage.Label{ID: rec.ID, Subscriber: to.Name, Key: g.keysOfRow(rec).For(to.route())}
+		if label.Key == "" && rec.Held() { // without a key, it would be a retry that is never due
+			label.Key = rec.Key
+		}
+		labels = append(labels, label)
+		if groupdef.IsSetAside(rec.Subscriber) {
+			resumed = append(resumed, storage.Outcome{ID: rec.ID, Kind: storage.Postpone})
+		}
+	}
+	var err error
+	if len(resumed) > 0 {
+		_, err = lease.Settle(ctx, resumed...)
+	}
+	if err == nil && len(labels) > 0 {
+		err = lease.Relabel(ctx, labels...)
+	}
+	return err == nil && len(labels) == len(recs), err
+}
+
+// importTargets returns the subscriptions for a row from .NET CAP whose subscriber is only a default name.
+func (g *Group) importTargets(rec *storage.Record) []*attempt.Route {
+	if !identity.IsImported(rec) || g.defined().Knows(rec.Subscriber) || groupdef.IsSetAside(rec.Subscriber) {
 		return nil
 	}
-	matching := g.matching(rec.Topic)
-	isOfRow := func(name string) bool { return name == rec.Subscriber || setAsideName(name) == rec.Subscriber }
-	for _, rt := range matching {
-		handler := rt.HandlerOf(rec.Topic).Name
-		relays := rt.Announce != nil && d.Knows(rec.Subscriber)
-		if relays || slices.ContainsFunc(append(d.SubscribersOf(handler, time.Time{}), handler, rt.Name), isOfRow) {
-			return []*attempt.Route{rt}
-		}
-	}
-	if identity.IsImported(rec) && !d.Knows(rec.Subscriber) {
-		return matching
-	}
-	return nil
+	return g.matching(rec.Topic)
 }
 
-// keeps reports whether a row stays in a subscription of this instance. It does not if its handler has left that.
-func (g *Group) keeps(rec *storage.Record) bool {
-	rt := g.ro.routeOf(rec)
-	return rt != nil && (rt.Matches(rec.Topic) && !g.MustFollow(rec) || len(g.targets(rec)) == 0)
-}
-
-// movesElsewhere reports whether the rows that a subscriber has had for a topic or pattern follow a handler that
-// this instance lacks. They are left to the instances that have it.
-func (d *definition) movesElsewhere(subscriber, topic string) bool {
-	for _, f := range d.Former {
-		if f.Subscriber != subscriber || !pattern.Overlap(f.Topic, topic) {
-			continue
-		}
-		for i := range d.lacking {
-			if h := &d.lacking[i]; (h.name == f.Name || h.relays) && pattern.Overlap(h.route.Topic, topic) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// admitOrReassign is Config.Admit for rows whose subscription may no longer exist. It reports whether one
-// has neither moved nor ended.
-func (ro *Rollout) admitOrReassign(ctx context.Context, lease *engine.Lease, recs []*storage.Record) (stayed bool) {
+// admitOrMove is Config.Admit for rows whose subscription may no longer exist.
+func (ro *Rollout) admitOrMove(ctx context.Context, lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
 		g := ro.group(rec.Group)
-		if rec.Final || g == nil || g.keeps(rec) {
+		if rec.Final || g == nil || ro.routeOf(rec) != nil {
 			ro.cfg.Admit(lease, []*storage.Record{rec})
-			stayed = true
 			continue
 		}
-		targets := g.targets(rec)
-		switch to := g.destinations(ctx, rec, targets); {
-		case len(to) > 0:
-			g.reassign(ctx, &engine.Row{Record: rec, Lease: lease}, to)
-		case len(targets) > 0 || g.defined().Subscription(rec.Subscriber).Overlaps(rec.Topic): // the definition has changed just now
-			stayed = true
-			g.host.Share(ctx, lease, []storage.ID{rec.ID})
+		r := &engine.Row{Record: rec, Lease: lease}
+		_, hasHome := g.homeOf(rec)
+		switch targets := g.importTargets(rec); {
+		case hasHome:
+			if moved, _ := g.moveHome(ctx, lease, rec); !moved {
+				g.host.Share(ctx, lease, []storage.ID{rec.ID})
+			}
 			ro.cfg.Executor.InFlight.Leave(rec.ID)
+		case len(targets) > 0:
+			g.copyImported(ctx, r, targets)
+		case g.wasNotMissed(ctx, rec):
+			ro.cfg.Executor.Record(r, deletion(rec))
 		default:
-			ro.EndUnserved(&engine.Row{Record: rec, Lease: lease}) //nolint:contextcheck // it logs with the context of the lease
+			ro.EndUnserved(r) //nolint:contextcheck // it logs with the context of the lease
 		}
 	}
-	return stayed
 }
 
-// reassign inserts a row for each target that has not had the message, and then deletes the old row. A crash in
-// between loses nothing.
-func (g *Group) reassign(ctx context.Context, old *engine.Row, targets []*attempt.Route) {
-	ro := g.ro
-	lease := old.Lease
+func deletion(rec *storage.Record) storage.Outcome {
+	return storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: -1}
+}
+
+// copyImported inserts a row for each target that has not had the message, and then deletes the old row. No instance
+// relabels such a row. If one did, a copy could be its duplicate, and the message would be lost with the old row.
+func (g *Group) copyImported(ctx context.Context, old *engine.Row, targets []*attempt.Route) {
+	executor := g.ro.cfg.Executor
 	into, held := g.copies(old.Record, targets)
-	if !slices.Contains(g.routes, targets[0]) { // it belongs to another release
-		into[0].Shared = true
-		held = nil
-	}
-	if old.Held() {
-		g.keepHeld(old.Record, into)
-	}
-	ro.cfg.Executor.InFlight.Hold(held...)
-	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: engine.MaxInsertWait}
-	fresh, err := g.host.Insert(ctx, lease, into)
-	for err != nil && !lease.Over() && wait.Sleep(ctx) {
-		fresh, err = g.host.Insert(ctx, lease, into)
-	}
-	g.host.AdmitFresh(lease, held, fresh)
+	executor.InFlight.Hold(held...)
+	fresh, err := g.host.Insert(ctx, old.Lease, into)
+	g.host.AdmitFresh(old.Lease, held, fresh)
 	if err != nil {
-		ro.cfg.Executor.Release(old)
+		executor.Release(old)
 		return
 	}
-	ro.cfg.Log.Log.LogAttrs(ctx, slog.LevelDebug, "message moved to the subscription that has its handler now",
-		slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", targets[0].Name), slog.String("msg_id", old.MessageID), ro.cfg.Log.Tenant(old.Headers))
-	ro.cfg.Executor.Record(old, storage.Outcome{ID: old.ID, Kind: storage.Succeed, After: -1})
+	executor.Record(old, deletion(old.Record))
 }
 
-// keepHeld makes the copies of a held row arrive as held.
-func (g *Group) keepHeld(old *storage.Record, copies []*storage.Record) {
-	for _, rec := range copies {
-		rec.Fault = cmp.Or(old.LastError, "it had failed permanently")
-		_, rec.FaultCallback = storage.HeldAt(old.Position.DueAt)
-		rec.FaultHold = rec.Key != ""
-		rec.FaultExpires = g.ro.cfg.Policy.FailedRetention()
+// acquire makes listed rows this instance's, and adds them to the in-flight set. It leaves out those that another
+// instance owns, that are in flight here, or that have changed.
+func (ro *Rollout) acquire(ctx context.Context, lease *engine.Lease, rows ...*storage.Row) (recs []*storage.Record, err error) {
+	poll := ro.cfg.Executor.InFlight.Begin()
+	defer poll.End()
+	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
+	defer cancel()
+	var own, unowned []storage.ID
+	for _, row := range rows {
+		if row.Owner == lease.Number() {
+			own = append(own, row.ID)
+		} else if !row.OwnerLiving {
+			unowned = append(unowned, row.ID)
+		}
 	}
+	if len(own) > 0 {
+		recs, _, err = lease.Due(ctx, storage.Query{IDs: own})
+	}
+	if err == nil && len(unowned) > 0 {
+		var taken []*storage.Record
+		taken, err = lease.TakeOver(ctx, storage.Query{IDs: unowned})
+		recs = append(recs, taken...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(recs, func(rec *storage.Record) bool { return rec.Final || !poll.Take(rec.ID) }), nil
 }

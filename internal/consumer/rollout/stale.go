@@ -25,18 +25,9 @@ func (ro *Rollout) endStale(ctx context.Context, lease *engine.Lease) (some bool
 		for _, rt := range g.routes {
 			q.Spared = append(q.Spared, storage.SubscriptionName{Group: name, Subscriber: rt.Name})
 		}
-		spare := func(subscriber string) {
-			if spared := (storage.SubscriptionName{Group: name, Subscriber: subscriber}); !slices.Contains(q.Spared, spared) {
+		for _, s := range g.defined().Subscriptions {
+			if spared := (storage.SubscriptionName{Group: name, Subscriber: s.Name}); !slices.Contains(q.Spared, spared) {
 				q.Spared = append(q.Spared, spared)
-			}
-		}
-		d := g.defined()
-		for _, s := range d.Subscriptions {
-			spare(s.Name)
-		}
-		for _, f := range d.Former {
-			if d.movesElsewhere(f.Subscriber, f.Topic) {
-				spare(f.Subscriber)
 			}
 		}
 	}
@@ -63,7 +54,7 @@ func (ro *Rollout) endStale(ctx context.Context, lease *engine.Lease) (some bool
 			admitted = append(admitted, rec)
 		}
 	}
-	ro.admitOrReassign(ctx, lease, admitted)
+	ro.admitOrMove(ctx, lease, admitted)
 	return len(recs) > 0, nil
 }
 

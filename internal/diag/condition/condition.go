@@ -18,6 +18,7 @@ const (
 	Overrun      Kind = "a handler has outlived its timeout"
 	Expiring     Kind = "the messages of a subscription keep expiring"
 	Failing      Kind = "most attempts of a subscription fail"
+	EarlierRows  Kind = "an order waits for the messages from before it was set up"
 	PoolShort    Kind = "handlers wait for database connections"
 	PoolCrowded  Kind = "requests and messages wait for database connections"
 	LeasesExpire Kind = "leases have repeatedly expired while heartbeats got no reply and handlers had open transactions"
@@ -49,7 +50,7 @@ const (
 )
 
 func headings() []Kind {
-	return []Kind{Backlog, Starved, Conflicts, Overrun, Expiring, Failing, PoolShort, PoolCrowded, LeasesExpire}
+	return []Kind{Backlog, Starved, Conflicts, Overrun, Expiring, Failing, EarlierRows, PoolShort, PoolCrowded, LeasesExpire}
 }
 
 // Phrases returns the kinds that are no headings.

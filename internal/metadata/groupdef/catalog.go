@@ -58,9 +58,6 @@ func (c *Catalog) Current(ctx context.Context) (Groups, error) {
 // IsCurrent reports whether Current would return Latest.
 func (c *Catalog) IsCurrent() bool { return time.Since(c.latest.Load().begun) < MaxAge }
 
-// WasReadSince reports whether Latest comes from a read that began at or after a time.
-func (c *Catalog) WasReadSince(t time.Time) bool { return !c.latest.Load().begun.Before(t) }
-
 // Read returns the stored definitions.
 func (c *Catalog) Read(ctx context.Context) (Groups, error) { return c.since(ctx, time.Now()) }
 

@@ -1,12 +1,11 @@
 // Package groupdef stores which subscriptions each group has. A message becomes one row for each matching
 // subscription of its group's definition, whichever instance receives it. Only a conditional write changes a
-// definition, and only an operator removes a subscription.
+// definition, and only an operator removes a subscription. Each handler is in one subscription, its home.
 //
 // The types of this file are part of the stored format.
 package groupdef
 
 import (
-	"reflect"
 	"slices"
 	"time"
 
@@ -44,11 +43,11 @@ type Subscription struct {
 	Holds bool `json:"holds,omitempty"`
 	// MixedKeys means that unfinished rows may have the keys of another Order, or of another scope.
 	MixedKeys bool `json:"mixed_keys,omitempty"`
-	// Arriving lists the handlers that have come from another subscription, whose rows must move here before a
-	// receiver stores a new one. It is empty unless the subscription keeps an order.
+	// Arriving lists the handlers whose earlier rows may be under another subscriber. No row with a key starts
+	// here until those have moved.
 	Arriving []string `json:"arriving,omitempty"`
-	// Gathering lists the arriving handlers whose rows have begun to move here. The older rows of a key are then
-	// here and the newer ones elsewhere, so the rest must follow, whichever release remains.
+	// Gathering is only in data of format 13. It lists the arriving handlers whose oldest rows have been copied
+	// here, and so have a higher seq than their later ones.
 	Gathering []string `json:"gathering,omitempty"`
 	// Service is the DefaultGroupName of the program that has it.
 	Service string `json:"service,omitempty"`
@@ -132,37 +131,6 @@ func (g *Group) SubscribersOf(handler string, after time.Time) (names []string) 
 		}
 	}
 	return names
-}
-
-// Incumbent returns another subscription that must give up a handler before the given one may receive for it, or "".
-// Of two subscriptions with a handler, that is the one which has had it first.
-func (g *Group) Incumbent(subscriber, handler string) string {
-	arrives := g.Subscription(subscriber).Awaits(handler)
-	for _, s := range g.Subscriptions {
-		cameFirst := !s.Awaits(handler) && (s.Order != Unordered || arrives) // an unordered one marks no arrival
-		if s.Name != subscriber && s.hasHandler(handler) && cameFirst {
-			return s.Name
-		}
-	}
-	return ""
-}
-
-// Gatherer returns the subscription to which the rows of a handler have begun to move, or nil.
-func (g *Group) Gatherer(handler string) *Subscription {
-	if i := slices.IndexFunc(g.Subscriptions, func(s Subscription) bool { return slices.Contains(s.Gathering, handler) }); i >= 0 {
-		return &g.Subscriptions[i]
-	}
-	return nil
-}
-
-// SameHandlers reports whether two definitions agree on all subscriptions and their past.
-func (g *Group) SameHandlers(other *Group) bool {
-	return g == other || reflect.DeepEqual(g.Subscriptions, other.Subscriptions) && reflect.DeepEqual(g.Former, other.Former)
-}
-
-// Awaits reports whether a handler is arriving in the subscription. A nil one awaits none.
-func (s *Subscription) Awaits(handler string) bool {
-	return s != nil && slices.Contains(s.Arriving, handler)
 }
 
 // Overlaps reports whether the subscription takes a topic, or any topic of a pattern. A nil one takes none.

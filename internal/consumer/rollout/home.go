@@ -1,0 +1,143 @@
+package rollout
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/consumer/orderkey"
+	"github.com/capbus/gocap/internal/diag/condition"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// The definition has each handler in one subscription, its home. Every receiver stores the handler's rows there, and
+// they run only there. A row that moves keeps its seq, so any instance can move rows, in any order.
+
+// home is a handler in its subscription.
+type home struct {
+	*groupdef.Subscription
+
+	handler groupdef.Handler
+}
+
+func (h home) route() *attempt.Route { return new(definedRoute(h.Subscription, h.handler)) }
+
+// homeOf returns the home of a row's handler. A row of a broadcast or a reply serves all of them, so any is its home.
+func (g *Group) homeOf(rec *storage.Record) (_ home, found bool) {
+	d := g.defined()
+	if s := d.Subscription(rec.Subscriber); s != nil {
+		if i := slices.IndexFunc(s.Handlers, func(h groupdef.Handler) bool { return transport.Match(h.Topic, rec.Topic) }); i >= 0 {
+			return home{s, s.Handlers[i]}, true
+		}
+	}
+	own := g.ro.routeOf(rec)
+	for i := range d.Subscriptions {
+		s := &d.Subscriptions[i]
+		for _, h := range s.Handlers {
+			if !transport.Match(h.Topic, rec.Topic) {
+				continue
+			}
+			isOwn := own != nil && own.Matches(rec.Topic) && own.HandlerOf(rec.Topic).Name == h.Name
+			if isOwn || s.Relays && d.Knows(rec.Subscriber) || slices.Contains(d.NamesOf(s, h), rec.Subscriber) {
+				return home{d.Home(h), h}, true
+			}
+		}
+	}
+	return home{}, false
+}
+
+// sendHome is called for new records. It gives them the subscriber and the key of their home, unless they have that
+// subscriber and no rows are moving there.
+func (g *Group) sendHome(recs []*storage.Record, keysOf func(*storage.Record) orderkey.Keys) {
+	d := g.defined()
+	if !d.differs && len(d.Former) == 0 && !d.HasArrivals() {
+		return
+	}
+	for _, rec := range recs {
+		if rec.Subscriber == "" {
+			continue
+		}
+		if to, found := g.homeOf(rec); found && (to.Name != rec.Subscriber || d.arriving[to.Name] && !to.Relays) {
+			rec.Key = keysOf(rec).For(to.route())
+			rec.Subscriber = to.Name
+			rec.Shared = true
+		}
+	}
+}
+
+func (g *Group) keysOfRow(rec *storage.Record) orderkey.Keys { return orderkey.OfRow(rec, &g.traits) }
+
+// HasLeft reports whether a row fits a subscription of this instance, but the definition has taken its handler from there.
+func (g *Group) HasLeft(rec *storage.Record) bool {
+	d := g.defined()
+	if !d.differs || d.Subscription(rec.Subscriber).Overlaps(rec.Topic) {
+		return false
+	}
+	_, moved := g.homeOf(rec)
+	_, lost := d.lostAt(rec)
+	return moved || lost
+}
+
+// lostAt returns when the subscription of a row has last lost its topic.
+func (d *definition) lostAt(rec *storage.Record) (at time.Time, found bool) {
+	for _, f := range slices.Backward(d.Former) {
+		isOfRow := f.Subscriber == rec.Subscriber || groupdef.SetAsideName(f.Subscriber) == rec.Subscriber
+		if isOfRow && transport.Match(f.Topic, rec.Topic) {
+			return f.Until, true
+		}
+	}
+	return at, false
+}
+
+// AwaitsRows reports whether a subscription starts no row with a key, because earlier ones have yet to move there.
+func (g *Group) AwaitsRows(subscriber string) bool { return g.defined().arriving[subscriber] }
+
+// IsHead reports whether a row that a poll has found is still known to be the first of its key. It is not if the
+// definition has changed since, because earlier rows may have moved in front of it.
+func (g *Group) IsHead(r *engine.Row) bool {
+	d := g.defined()
+	return !d.arriving[r.Subscriber] && !r.QueuedAt().Before(d.since)
+}
+
+// IsBehindOtherKeys reports whether a row of a shared order must wait for those with another kind of key. A row that
+// has moved into a sequence has such a key, because its partition is unknown.
+func (g *Group) IsBehindOtherKeys(ctx context.Context, r *engine.Row) bool {
+	rt := g.ro.routeOf(r.Record)
+	if !rt.SharesOrder() || orderkey.IsSequence(r.Key) != rt.Sequential {
+		return false
+	}
+	d := g.defined()
+	if _, known := d.onlyOwnKeys.Load(rt); known {
+		return false
+	}
+	other, err := hasOtherKeys(ctx, r.Lease, rt)
+	if other && r.Age > time.Minute {
+		detail := condition.Subscription(rt.Name, g.name) + " has some with other keys; retry or give up those that fail"
+		g.ro.cfg.Conditions.Warn(ctx, condition.EarlierRows, rt.LogKey(), detail)
+	}
+	if other || err != nil {
+		return true
+	}
+	d.onlyOwnKeys.Store(rt, true)
+	return false
+}
+
+// hasOtherKeys reports whether a shared order has unfinished rows with a kind of key that new messages do not get.
+func hasOtherKeys(ctx context.Context, lease *engine.Lease, rt *attempt.Route) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
+	defer cancel()
+	for _, after := range orderkey.Ranges() {
+		heads, err := lease.Heads(ctx, storage.HeadQuery{Group: rt.Group, Subscriber: rt.Name, After: after, Limit: 1})
+		if err != nil || len(heads) == 0 {
+			return false, err
+		}
+		if orderkey.IsSequence(heads[0].Key) != rt.Sequential {
+			return true, nil
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,105 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/operator"
+)
+
+// A handler moves to another subscription when it joins or leaves a shared order. Package consumer/rollout moves its rows.
+
+// storedFormat is that of this release. From this format on, instances give a handler only one subscription.
+const storedFormat = 14
+
+// mayMove reports whether all instances that store rows of a group would obey a move. With an in-process queue,
+// each sender stores rows.
+func (r *Reporter) mayMove(group string, peers []operator.Instance) bool {
+	return !slices.ContainsFunc(peers, func(in operator.Instance) bool {
+		return in.Format == 0 && (in.Serves(group) || r.e.Local != nil && len(in.Subscriptions) > 0)
+	})
+}
+
+// checkMoves refuses a move beside instances that would move the same rows in another way.
+func (r *Reporter) checkMoves(s *startState) error {
+	for group, own := range r.program {
+		g := s.find(r.self.Version, group)
+		if g == nil || r.mayMove(group, s.peers) {
+			continue
+		}
+		for _, sub := range slices.Concat(own, g.Subscriptions) {
+			for _, h := range sub.Handlers {
+				if g.IsElsewhere(sub.Name, h) || slices.Contains(sub.Gathering, h.Name) {
+					return fmt.Errorf("handler %s of group %s joins or leaves an order while an instance of gocap 0.13.0 runs, which could change the order of its messages; "+
+						"upgrade gocap and change subscribe.OrderedWith or Sequential in separate rollouts, or stop the other instances first", h.Name, group)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// claim adds this instance's subscriptions to a definition, with the handlers that no instance runs in another.
+func (r *Reporter) claim(g *groupdef.Group, peers []operator.Instance) {
+	if !r.mayMove(g.Name, peers) {
+		return
+	}
+	g.KeepOneHome()
+	running := r.runningIn(g.Name, peers)
+	for _, own := range r.program[g.Name] {
+		g.Claim(own, running)
+	}
+}
+
+// withOlderRows returns the handlers that a definition has yet to get, and that have rows under a subscriber which it
+// may not know, by subscription. Such rows are older than the definition, or imported.
+func (r *Reporter) withOlderRows(ctx context.Context, g *groupdef.Group) (map[string][]groupdef.Handler, error) {
+	var subscribers []string
+	found := map[string][]groupdef.Handler{}
+	for _, own := range r.program[g.Name] {
+		for _, h := range own.Handlers {
+			if g.Home(h) != nil {
+				continue
+			}
+			if subscribers == nil {
+				var err error
+				if subscribers, err = r.subscribersInAllVersions(ctx, g.Name); err != nil {
+					return nil, err
+				}
+			}
+			hasRows := func(name string) bool { return name != own.Name && slices.Contains(subscribers, name) }
+			if slices.ContainsFunc(g.NamesOf(&own, h), hasRows) {
+				found[own.Name] = append(found[own.Name], h)
+			}
+		}
+	}
+	return found, nil
+}
+
+// subscribersInAllVersions never returns nil without an error.
+func (r *Reporter) subscribersInAllVersions(ctx context.Context, group string) ([]string, error) {
+	all := []string{}
+	for _, version := range append([]string{r.self.Version}, r.self.AlsoVersions...) {
+		names, err := r.store.Subscribers(ctx, version, group)
+		if err != nil {
+			return nil, fmt.Errorf("storage: list the subscribers of group %s: %w", group, err)
+		}
+		all = append(all, names...)
+	}
+	return all, nil
+}
+
+// logWaitingHandlers explains why a new instance does not run some of its handlers yet.
+func (r *Reporter) logWaitingHandlers(ctx context.Context, g *groupdef.Group) {
+	for _, own := range r.program[g.Name] {
+		for _, h := range own.Handlers {
+			if g.IsElsewhere(own.Name, h) {
+				r.log.Log.LogAttrs(ctx, slog.LevelInfo, "a handler joins or leaves an order, and runs here once its former instances have stopped",
+					slog.String("group", g.Name), slog.String("handler", h.Name), slog.String("subscriber", own.Name))
+			}
+		}
+	}
+}
