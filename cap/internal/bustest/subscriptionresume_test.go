@@ -61,13 +61,18 @@ func TestOrderedBacklogAboveItsLimitIsAStallOnlyWhileItDoesNotShrink(t *testing.
 		sent = append(sent, s.publishNumbers(publisher, 10)...)
 
 		s.staysHealthy(45*time.Second, first, second)
-		wantText(s, slices.Concat(first.Health(s.Context()).Notes, second.Health(s.Context()).Notes), "group shop has stopped receiving")
-		pass(time.Minute)
-		wantText(s, slices.Concat(first.Health(s.Context()).Reasons, second.Health(s.Context()).Reasons), "repair the messages that block their keys")
-		pass(4 * time.Minute)
-		s.wantCalls(&mail, sent...)
 		if charged := len(charge.take()); charged != len(sent) {
-			s.Errorf("%d of %d messages are charged", charged, len(sent))
+			s.Errorf("%d of %d messages are charged while the backlog shrinks", charged, len(sent))
+		}
+		more := s.publishNumbers(publisher, 300) // more than are finished before the key is blocked
+		sent = append(sent, more...)
+		pass(time.Minute)
+		wantText(s, slices.Concat(first.Health(s.Context()).Notes, second.Health(s.Context()).Notes), "group shop has stopped receiving")
+		wantText(s, slices.Concat(first.Health(s.Context()).Reasons, second.Health(s.Context()).Reasons), "repair the messages that block their keys")
+		pass(6 * time.Minute)
+		s.wantCalls(&mail, sent...)
+		if charged := len(charge.take()); charged != len(more) {
+			s.Errorf("%d of %d messages are charged", charged, len(more))
 		}
 	})
 }
