@@ -23,12 +23,13 @@ type counter struct {
 	// scans was cut, it has every retrying row, however many have failed permanently.
 	unfinished []countedGroup
 	cut        bool
+	keysCut    bool // the scan that has the held rows
 
 	outOfTime    func() bool
 	bySubscriber bool // the lines have it as their Topic
 }
 
-// Count implements storage.Operator with five index scans of at most q.Most+1 rows
+// Count implements storage.Operator with up to six index scans of at most q.Most+1 rows
 // each. Under q.TimeLimit, it repeats some of them with a growing limit.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	return s.countLines(ctx, q, false)
@@ -97,17 +98,25 @@ func (c *counter) along(
 			return err
 		}
 	}
+	isSkipped := func(g countedGroup) bool { return q.SkipWithdrawn && g.withdrawn }
+	hidden := more && slices.ContainsFunc(groups, isSkipped)
 	groups = slices.DeleteFunc(groups, func(g countedGroup) bool {
-		return ix == dialect.ByKey && !g.keyed || c.version != "" && g.version != c.version
+		return ix == dialect.ByKey && !g.keyed || c.version != "" && g.version != c.version || isSkipped(g)
 	})
 	if !scattered {
 		c.unfinished = append(c.unfinished, groups...)
 		c.cut = c.cut || more
+		c.keysCut = ix == dialect.ByKey && more
 	}
 	for _, st := range states {
-		if more && !c.cut && (st == storage.StateRetrying || st == storage.StateDelayed) {
+		switch {
+		case more && !c.cut && (st == storage.StateRetrying || st == storage.StateDelayed):
 			c.add(st, c.unfinished, most, false)
-		} else {
+		case hidden && st == storage.StateFailed:
+			if err := c.behindWithdrawn(ctx, s, q, in, groups); err != nil {
+				return err
+			}
+		default:
 			c.add(st, groups, limit, more)
 		}
 	}
@@ -139,6 +148,9 @@ type countedGroup struct {
 	line    storage.LineCount
 	keyed   bool
 	held    bool
+
+	withdrawn bool // see storage.Record.Withdrawn
+	expiring  bool // terminal, and not kept forever
 }
 
 // countFirst groups up to limit+1 rows of an index, and reports whether it has more than limit.
@@ -149,7 +161,7 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 		var rec storage.Record
 		var notDue int
 		var nextDueIn int64
-		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.held, &g.line.Rows, &notDue, &nextDueIn)
+		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.held, &g.withdrawn, &g.expiring, &g.line.Rows, &notDue, &nextDueIn)
 		if bySubscriber {
 			g.line.NotDue = notDue
 			g.line.NextDueIn = dialect.Micros(nextDueIn)

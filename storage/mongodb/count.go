@@ -40,7 +40,13 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field stri
 			if state != storage.StateScheduled && q.MostOthers > 0 {
 				most = min(most, q.MostOthers)
 			}
-			total, lines, err := b.countState(ctx, versions, state, field, most, now, c.Held)
+			var total storage.StateCount
+			var lines []storage.LineCount
+			if state == storage.StateFailed && q.SkipWithdrawn {
+				total, lines, err = b.countFailures(ctx, versions, field, most, now, c.Held)
+			} else {
+				total, lines, err = b.countState(ctx, versions, state, field, most, now, c.Held)
+			}
 			if err != nil {
 				return c, err
 			}
@@ -51,13 +57,14 @@ func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field stri
 	})
 }
 
+func isHeld() bson.M { return bson.M{"key": exists(), "due": bson.M{"$gte": heldFrom}} }
+
 // countState adds the held messages that it counts to held.
 func (b *box) countState(
 	ctx context.Context, versions []string, state storage.State, field string, most int, now bson.DateTime, held map[string]int,
 ) (total storage.StateCount, lines []storage.LineCount, err error) {
 	total.State = state
 	filter, index := bson.M{"version": in(versions), "status": statusOf(state)}, indexStatus
-	isHeld := bson.M{"key": exists(), "due": bson.M{"$gte": heldFrom}}
 	switch state {
 	case storage.StateSucceeded:
 		n, err := count(ctx, b.Collection, index, filter, most+1)
@@ -68,9 +75,9 @@ func (b *box) countState(
 		filter["due"] = exists()
 		filter["expires"] = missing()
 		index = indexRetrying
-		filter["$nor"] = bson.A{isHeld}
+		filter["$nor"] = bson.A{isHeld()}
 	case storage.StateFailed:
-		filter["$or"] = bson.A{bson.M{"expires": exists()}, isHeld}
+		filter["$or"] = bson.A{bson.M{"expires": exists()}, isHeld()}
 	}
 	type line struct {
 		storage.LineCount `bson:",inline"`

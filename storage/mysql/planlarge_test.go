@@ -56,6 +56,16 @@ func TestCountCanSkipSucceededRows(t *testing.T) {
 	}
 }
 
+func TestFailuresAreCountedWithoutReadingAllGivenUpRows(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s, pool, _ := recorded(t, prepared)
+	fillBoxes(t, s, "3, NULL, 2e15, NULL")
+	sqltest.Exec(t, s, "UPDATE cap_received SET last_error = '"+storage.GivenUpError+"'")
+	q := storage.CountQuery{Box: storage.Inbox, Most: 20, SkipSucceeded: true, SkipWithdrawn: true}
+	reads(t, pool, "Count", manyRows/10, func() error { return errorOf(s.Count(t.Context(), q)) })
+}
+
 // Every index has many rows here, so a sort shows in whichever one a statement uses.
 func TestLargeBacklogsAreNotRead(t *testing.T) {
 	t.Parallel()

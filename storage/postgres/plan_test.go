@@ -249,9 +249,13 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 	_, conn, _ := grown(t)
 	rec := &recorder{}
 	s := onPool(t, conn.Config().ConnString(), unprepared(), rec.trace)
+	sqltest.Exec(t, s, `UPDATE cap_received SET status = 3, last_error = '`+storage.GivenUpError+`' WHERE seq <= 5000 AND status = 2`)
+	rec.taken()
 	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
 		for _, version := range []string{"", "v1"} {
-			_, err := s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000})
+			_, err := s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000, MostOthers: 1000, SkipWithdrawn: true})
+			must(t, err)
+			_, err = s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000})
 			must(t, err)
 			for state := storage.StateScheduled; state <= storage.StateSucceeded; state++ {
 				_, err = s.List(t.Context(), storage.Filter{Box: box, Version: version, States: []storage.State{state}, Topic: "none"}, storage.Page{Limit: 1})

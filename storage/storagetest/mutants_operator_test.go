@@ -89,6 +89,7 @@ func operatorMutants() []mutant {
 			}
 		}},
 		{"counts the other box", "operator/count", counting(func(q *storage.CountQuery) { q.Box = storage.Inbox }, nil)},
+		{"counts given-up rows", "control/count-withdrawn", counting(func(q *storage.CountQuery) { q.SkipWithdrawn = false }, nil)},
 		{"counts all versions", "operator/count", counting(func(q *storage.CountQuery) { q.Version = "" }, nil)},
 		{"rows with a key not listed", "operator/keys", listing(nil, func(_ storage.Page, l *storage.Listing) {
 			l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return r.Topic == keyedTopic })

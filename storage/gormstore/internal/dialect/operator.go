@@ -71,6 +71,7 @@ const (
 	ByDue    // of rows that are searched by due time
 	ByKey    // of unfinished rows with a key, which ByDue has not
 	ByExpiry // of rows that have nothing more to do
+	ByKept   // the end of ByExpiry, which has the rows that are kept forever
 	ByID
 	ByMessage
 )

@@ -69,7 +69,7 @@ func OneVersion(version string) Ranges {
 
 // PartialIndexScan implements Builder.IndexScan for databases with partial indexes.
 func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, order string) {
-	if len(in.Versions) > 0 && (ix == ByDue || ix == ByKey || ix == ByExpiry) {
+	if len(in.Versions) > 0 && (ix == ByDue || ix == ByKey || ix == ByExpiry || ix == ByKept) {
 		where = `version = ` + w.Add(in.Versions[0], "text") + ` AND `
 	}
 	if in.Queue != nil {
@@ -94,6 +94,8 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 		return where + KeyIndexFilter, order
 	case ByExpiry:
 		return where + `due_at IS NULL`, `version, expires_at`
+	case ByKept:
+		return where + `due_at IS NULL AND expires_at > ` + KeptFrom(w), `version, expires_at`
 	}
 	return `1 = 1`, `seq` // the caller has bounds, and SQLite would take another one instead
 }

@@ -118,7 +118,7 @@ func (w *builder) FirstRows(ordered string, n int) string {
 func (w *builder) From(ix dialect.Index) string {
 	return w.Table() + map[dialect.Index]string{
 		dialect.BySeq: mysqlBySeq, dialect.ByDelayed: mysqlByHeld, dialect.ByFailed: mysqlByHeld, dialect.ByDue: mysqlByDue, dialect.ByKey: mysqlByKey, dialect.ByExpiry: mysqlByExpiry,
-		dialect.ByID: mysqlByID, dialect.ByMessage: mysqlByMessage,
+		dialect.ByKept: mysqlByExpiry, dialect.ByID: mysqlByID, dialect.ByMessage: mysqlByMessage,
 	}[ix]
 }
 
@@ -157,6 +157,8 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 		return binaryParameters(where), order
 	case dialect.ByExpiry:
 		return within() + " AND expires_at IS NOT NULL", "version, expires_at"
+	case dialect.ByKept:
+		return within() + " AND expires_at > " + dialect.KeptFrom(w) + " AND due_at IS NULL", "version, expires_at"
 	}
 	return "1 = 1", "seq"
 }
