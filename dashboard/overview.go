@@ -78,6 +78,7 @@ type serviceOverview struct {
 	BrokerBacklog   int
 	Blockages       []operator.Blockage
 	Pauses          []operator.SubscriptionPause
+	Absent          []operator.AbsentBacklog // those that are late
 	PausedSchedules []operator.Schedule
 	StuckSagas      bool
 	StuckKeys       bool     // a failing message has blocked its key for longer than overdueLimit
@@ -95,6 +96,8 @@ type queueRow struct {
 
 	Box  string
 	Late bool
+	// ServedLate is Late without the subscriptions that have no instance.
+	ServedLate bool
 }
 
 func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
@@ -169,12 +172,13 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	p.Silent = slices.DeleteFunc(slices.Clone(stats.Instances), func(in operator.Instance) bool { return !in.Silent })
 	p.Blockages = operator.Blockages(stats.Instances)
 	p.Pauses = stats.SubscriptionPauses
+	p.Absent = slices.DeleteFunc(stats.AbsentBacklogs, func(b operator.AbsentBacklog) bool { return b.Overdue <= overdueLimit })
 	p.blocked = s.census.blockedKeys()
 	p.StuckKeys = slices.ContainsFunc(p.blocked.Keys, isStuck)
 	paused := len(p.Pauses)+len(p.PausedSchedules) > 0
-	p.Attention = len(p.Instances) == 0 || len(p.Silent) > 0 || paused || p.StuckSagas || p.StuckKeys || len(p.Blockages) > 0
+	p.Attention = len(p.Instances) == 0 || len(p.Silent) > 0 || paused || p.StuckSagas || p.StuckKeys || len(p.Blockages) > 0 || len(p.Absent) > 0
 	p.addProblems()
-	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
+	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, ServedOverdue: stats.Outbox.Overdue, Instances: len(p.Instances)})
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)
 	}
@@ -207,6 +211,7 @@ func (p *serviceOverview) addProblems() {
 
 func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
+	row.ServedLate = row.Late && g.ServedOverdue > overdueLimit
 	p.Queues = append(p.Queues, row)
 	p.add(summary{
 		Total: g.Backlog, Attention: row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More,

@@ -49,7 +49,6 @@ func TestSubscriptionWithoutAnInstanceIsShownAndRemoved(t *testing.T) {
 		s.publish(order{})
 		s.publish(order{})
 		time.Sleep(10 * time.Minute)
-		s.wantAbsent("", "have been due", "Needs attention")
 		page := s.get("subscriptions", "waits for an instance", `"Backlog"><strong>2<`)
 		page = s.get(s.find(page, removal), `id="count">2<`)
 		s.open(http.MethodPost, s.find(page, "apply?action=remove-subscription"))

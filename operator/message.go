@@ -26,6 +26,8 @@ type Message struct {
 	Unroutable bool `json:"unroutable,omitempty"`
 	// Held means that the message has failed permanently, and later ones with its key wait for it.
 	Held bool `json:"held,omitempty"`
+	// GivenUp means that it has failed permanently because an operator has given it up.
+	GivenUp bool `json:"given_up,omitempty"`
 	// Erased means that it has no content any more, and cannot run again.
 	Erased bool `json:"erased,omitempty"`
 	// Compacted means that it was erased when it succeeded, because of Options.KeepOnlyIDsFor.

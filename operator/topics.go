@@ -124,7 +124,7 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 	}
 	for _, box := range []Box{Published, Received} {
 		newest, listErr := o.list(ctx, Filter{Box: box}, storage.Page{Limit: sample})
-		counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MaxGrouped, TimeLimit: o.scanTime, SkipSucceeded: true})
+		counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MaxGrouped, TimeLimit: o.scanTime, SkipSucceeded: true, SkipWithdrawn: true})
 		if err := errors.Join(listErr, err); err != nil {
 			return nil, fmt.Errorf("topics: %w", err)
 		}

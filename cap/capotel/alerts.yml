@@ -45,6 +45,7 @@ groups:
           summary: "{{ $labels.job }} publishes to a topic without subscribers."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-are-not-sent
 
+      # Also covers a subscription without an instance.
       - alert: GocapInboxBacklog
         expr: |
           max by (job, messaging_consumer_group_name) (gocap_backlog_overdue_seconds{gocap_box="received"}) > 300
@@ -81,7 +82,7 @@ groups:
           summary: "Over 10% of the attempts of group {{ $labels.messaging_consumer_group_name }} fail."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
 
-      # Fires until the messages are retried or deleted. Given-up ones expire.
+      # Fires until the messages are retried or deleted. Given-up and erased ones do not count.
       - alert: GocapFailedMessages
         expr: max by (job, gocap_box, messaging_consumer_group_name) (gocap_messages{gocap_state="failed"}) > 0
         labels: {severity: warning}

@@ -36,7 +36,5 @@ func TestHeldKeyIsReportedUntilItIsGivenUp(t *testing.T) {
 	}
 	s.run(0, "give-up --yes", held).has("Gave up 1 message.")
 	s.waitExactly(&ledger, "2")
-	if s.run(cli.ExitProblems, "doctor").contains(finding) {
-		t.Error("doctor still reports the key")
-	}
+	s.run(0, "doctor").has("nothing is stuck, paused or failed")
 }

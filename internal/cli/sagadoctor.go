@@ -128,6 +128,7 @@ func (d doctor) checkSagaCommands(ctx context.Context) (findings []finding, err 
 	if err != nil {
 		return nil, err
 	}
+	listing.Messages = slices.DeleteFunc(listing.Messages, func(m *operator.Message) bool { return m.GivenUp })
 	if slices.ContainsFunc(listing.Messages, isEncryptedCommand) {
 		findings = append(findings, warning("encrypted saga commands have failed permanently, so their sagas may need attention",
 			"On their coordinator's database, run: gocap saga causes"))

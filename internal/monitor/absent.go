@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
+	"github.com/capbus/gocap/internal/metadata/overdue"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )
@@ -31,14 +33,41 @@ func (r *Reporter) noteAbsent(groups groupdef.Groups, peers []operator.Instance)
 	r.e.Consumer.Rollout().SetAbsent(absent)
 }
 
-// absentNotes describes the backlog of each subscription that has no instance. e may be nil.
+// withoutOtherRoles returns the backlogs of the inbox without the subscriptions that this instance lacks. It cannot
+// handle their messages, so it must not become unhealthy while their own instances are away.
+func (m *Monitor) withoutOtherRoles(ctx context.Context, all []storage.Waiting) []storage.Waiting {
+	e := m.Running()
+	if e == nil {
+		return all
+	}
+	var lacking []overdue.Subscription
+	for _, w := range all {
+		if w.Overdue < min(metadata.SyncInterval, m.Options.StallTimeout) || len(e.reporter.program[w.Group]) == 0 {
+			continue
+		}
+		for _, s := range e.Consumer.Definitions().Latest().Of(w.Group).Subscriptions {
+			if e.reporter.program.Subscription(w.Group, s.Name) == nil {
+				lacking = append(lacking, overdue.Subscription{Group: w.Group, Subscriber: s.Name})
+			}
+		}
+	}
+	if len(lacking) == 0 {
+		return all
+	}
+	own := slices.Clone(all)
+	overdue.Correct(ctx, m.Options.Storage, m.Options.Version, own, append(lacking, m.stillPaused()...)...)
+	return own
+}
+
+// absentNotes describes the backlog of each subscription that has no instance, except for broadcasts. e may be nil.
 func (m *Monitor) absentNotes(ctx context.Context, e *Engines) (notes []string, _ error) {
 	if e == nil || len(e.Consumer.Rollout().Absent()) == 0 {
 		return nil, nil
 	}
 	waiting, err := m.Options.Storage.WaitingBySubscription(ctx, m.Options.Version)
 	absent := slices.DeleteFunc(slices.Clone(e.Consumer.Rollout().Absent()), func(id storage.SubscriptionName) bool {
-		return !slices.ContainsFunc(waiting, func(w storage.SubscriptionWaiting) bool { return w.Group == id.Group && w.Subscriber == id.Subscriber })
+		hasBacklog := slices.ContainsFunc(waiting, func(w storage.SubscriptionWaiting) bool { return w.Group == id.Group && w.Subscriber == id.Subscriber })
+		return !hasBacklog || e.Consumer.Definitions().Latest().Of(id.Group).IsBroadcast(id.Subscriber)
 	})
 	if err != nil || len(absent) == 0 {
 		return nil, err
