@@ -54,6 +54,6 @@ func TestSubscriptionWithoutAnInstanceIsShownAndRemoved(t *testing.T) {
 		s.open(http.MethodPost, s.find(page, "apply?action=remove-subscription"))
 		time.Sleep(time.Minute)
 		s.wantAbsent("subscriptions", removal)
-		s.get("audit", "remove-subscription", "give-up")
+		s.get(s.find(s.get("audit", "remove-subscription"), "change?"), "Subscription removed", "order.*", `id="count">2<`)
 	})
 }

@@ -45,6 +45,8 @@ type AuditEntry struct {
 	Finished  bool      `json:"finished"`
 	UpdatedAt time.Time `json:"updated_at"`
 	Error     string    `json:"error,omitempty"`
+	// Removed is set for ActionRemoveSubscription.
+	Removed *Removed `json:"removed,omitempty"`
 }
 
 const (
@@ -88,11 +90,16 @@ func (o *Operator) AuditEntry(ctx context.Context, id string) (e AuditEntry, fou
 // audited runs a change and records it. A long change calls checkpoint between batches.
 // A failure to write the first record prevents the change.
 func (o *Operator) audited(ctx context.Context, a Action, target string, change func(r *Result, checkpoint func()) error) (Result, error) {
-	now := time.Now().UTC()
-	e := AuditEntry{
-		ID: metadata.AuditID(now), Time: now,
-		Actor: storage.CleanError(o.cfg.Actor), Action: a, Target: storage.CleanError(target),
-	}
+	return o.auditedAs(ctx, AuditEntry{Action: a, Target: target}, change)
+}
+
+// auditedAs is audited for an entry that has more than an action and a target.
+func (o *Operator) auditedAs(ctx context.Context, e AuditEntry, change func(r *Result, checkpoint func()) error) (Result, error) {
+	a := e.Action
+	e.Time = time.Now().UTC()
+	e.ID = metadata.AuditID(e.Time)
+	e.Actor = storage.CleanError(o.cfg.Actor)
+	e.Target = storage.CleanError(e.Target)
 	r, retention := &e.Result, o.cfg.AuditRetention
 	save := func(ctx context.Context) error {
 		e.UpdatedAt = time.Now().UTC()
@@ -112,7 +119,7 @@ func (o *Operator) audited(ctx context.Context, a Action, target string, change 
 	if err != nil {
 		e.Error = storage.CleanError(err.Error())
 		err = fmt.Errorf("operator: %s: %w", a, err)
-	} else if r.Done == 0 {
+	} else if r.Done == 0 && e.Removed == nil {
 		retention = min(retention, unchangedRetention)
 	}
 	e.Finished = true

@@ -92,6 +92,9 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 	c.anyOrder = b.ConfirmOvertaken
 	c.progress = b.Progress
 	c.recoverReservations(ctx)
+	if err := c.readGone(ctx, f.Box); err != nil {
+		return err
+	}
 	after, err := c.setExtent(ctx, f, b)
 	if err != nil {
 		return err
@@ -174,6 +177,9 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 			c.leave(row.ID, ErrChanged)
 		case slices.Contains(expired, row.ID):
 			c.leave(row.ID, ErrExpired)
+		case c.defined.isGone(row):
+			c.leave(row.ID, ErrSubscriptionGone)
+			c.counted.exclude(row)
 		case a == storage.Requeue && givenUp(row) && len(f.IDs) == 0 && f.MessageID+f.Cause == "":
 			c.leave(row.ID, ErrGivenUp)
 		case commands[row.ID.String()] != "":

@@ -65,7 +65,7 @@ func (c *change) listRound(ctx context.Context, f Filter, b Bulk, after int64) (
 		if err != nil {
 			return nil, err
 		}
-		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest })
+		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest || c.only != nil && !c.only(row) })
 		if l.Next >= newest {
 			l.Next = 0
 		}

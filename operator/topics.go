@@ -137,6 +137,11 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 			add(line.Topic, Link{Group: line.Group, Failed: b.Failed, Retrying: b.Retrying})
 		}
 	}
+	defined, err := o.readDefinitions(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("topics: %w", err)
+	}
+	links = slices.DeleteFunc(links, func(l topicLink) bool { return !l.Running && defined.drops(l.Group, l.topic) }) // its rows outlast a removal
 	remembered, err := o.rememberedLinks(ctx, instances)
 	return append(links, remembered...), err
 }

@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,14 +11,14 @@ import (
 	"github.com/capbus/gocap/internal/util/backoff"
 )
 
-// ActionRemoveSubscription is the action of RemoveSubscription. The messages that it gives up have an entry of their own.
+// ActionRemoveSubscription is the action of RemoveSubscription. Its Result counts the messages that were given up.
 const ActionRemoveSubscription Action = "remove-subscription"
 
 // Errors of RemoveSubscription.
 var (
 	// ErrSubscriptionRuns means that an instance has the subscription. One that was killed counts for a minute.
 	ErrSubscriptionRuns = errors.New("an instance has this subscription; first deploy a release without it")
-	// ErrNoSuchSubscription means that the group has never had the subscription.
+	// ErrNoSuchSubscription means that the group has never had the subscription or handler, and has lost no such topic.
 	ErrNoSuchSubscription = errors.New("the group has no such subscription")
 )
 
@@ -69,16 +68,33 @@ type RemoveOptions struct {
 type Removal struct {
 	// Result is that of giving up the waiting messages, so Done is their number.
 	Result
+	Removed
 
 	// More means that a dry run has stopped counting, so Done is a lower bound.
 	More bool `json:"more,omitempty"`
-	// Unbound lists the topics that no other subscription of the group has. A running instance removes their bindings
-	// within seconds, if its transport can.
+}
+
+// Removed says what RemoveSubscription ends, and what it leaves in the broker.
+type Removed struct {
+	SubscriptionID
+
+	// Topics are the topics and patterns that end. Receivers drop their messages, unless another subscription takes them.
+	Topics []string `json:"topics"`
+	// OnlyTopics means that the name is that of a handler in a shared order, or a lost topic. The subscription remains.
+	OnlyTopics bool `json:"only_topics,omitempty"`
+	// Queues has the group's queue for each version in which no subscription is left.
+	Queues []LeftQueue `json:"queues,omitempty"`
+	// Unbound lists the topics of such a group that no other group on these tables takes. Unless another service takes
+	// them, their publishers first need them in Options.OptionalTopics, or they block the later messages of their keys.
+	// It is empty for a broker that accepts messages without a subscriber.
 	Unbound []string `json:"unbound,omitempty"`
 }
 
 // RemoveSubscription ends a subscription that no instance has, in all versions. No more messages are stored for it,
 // and those that wait are given up. If it is deployed again, it gets the messages from that Start on.
+// id.Subscriber may also be a handler that a shared order has lost, or a topic that a subscription has lost.
+//
+// The broker is not changed while the group has other subscriptions. After the last one, see Removed.Queues.
 // After an error, call it again.
 //
 // It can fail with ErrInvalid, ErrNoSuchSubscription or ErrSubscriptionRuns.
@@ -86,81 +102,109 @@ func (o *Operator) RemoveSubscription(ctx context.Context, id SubscriptionID, op
 	if err := id.validate(); err != nil {
 		return r, err
 	}
-	groups, err := o.removable(ctx, id)
+	var p *removalPlan
+	instances, err := o.instances.All(ctx)
+	if err == nil {
+		p, err = o.planRemoval(ctx, id, instances)
+	}
+	if err == nil {
+		r.Removed, err = o.describeRemoval(ctx, p, instances)
+	}
+	if err == nil && opts.DryRun {
+		dry := &change{Operator: o, action: ActionGiveUp, result: &r.Result, checkpoint: func() {}}
+		err = dry.giveUpAll(ctx, p, Bulk{DryRun: true, Most: MostCounted, Progress: opts.Progress})
+		r.More = r.Done == MostCounted
+	}
 	if err != nil {
 		return r, fmt.Errorf("operator: remove subscription %q of group %q: %w", id.Subscriber, id.Group, err)
 	}
-	for _, g := range groups {
-		after := g.Clone()
-		after.Unneeded = nil
-		after.Remove(id.Subscriber)
-		r.Unbound = distinctNames(append(r.Unbound, after.Unneeded...))
-	}
-	waiting := Filter{Box: Received, Group: id.Group, Subscriber: id.Subscriber}
 	if opts.DryRun {
-		r.Result, err = o.GiveUpMatching(ctx, waiting, Bulk{DryRun: true, Most: MostCounted, Progress: opts.Progress})
-		r.More = r.Done == MostCounted
-		return r, err
+		return r, nil
 	}
-	removal, err := o.changeGroup(ctx, ActionRemoveSubscription, id.target(), func() error { return o.undefine(ctx, id, groups) })
-	if err != nil {
-		return r, err
-	}
-	r.Result, err = o.GiveUpMatching(ctx, waiting, Bulk{Progress: opts.Progress})
-	r.AuditError = cmp.Or(r.AuditError, removal.AuditError)
+	entry := AuditEntry{Action: ActionRemoveSubscription, Target: id.target(), Removed: &r.Removed}
+	r.Result, err = o.auditedAs(ctx, entry, func(result *Result, checkpoint func()) error {
+		c := &change{Operator: o, action: ActionGiveUp, result: result, checkpoint: checkpoint}
+		defer c.awaitEffect(ctx)
+		return c.remove(ctx, p, Bulk{Progress: opts.Progress})
+	})
 	return r, err
 }
 
-// removable returns the definitions that have or had a subscription. Its bindings can outlast it.
-func (o *Operator) removable(ctx context.Context, id SubscriptionID) ([]*groupdef.Group, error) {
-	groups, err := groupdef.All(ctx, o.store)
-	if err == nil {
-		err = o.checkAbsent(ctx, id)
-	}
-	if err != nil {
-		return nil, err
-	}
-	groups = slices.DeleteFunc(groups, func(g *groupdef.Group) bool { return g.Name != id.Group })
-	var names []string
-	for _, g := range groups {
-		for _, s := range g.Subscriptions {
-			names = append(names, s.Name)
+// remove carries out a plan.
+func (c *change) remove(ctx context.Context, p *removalPlan, b Bulk) error {
+	if !p.endsSubscription() { // afterwards, instances would end some of these rows uncounted
+		if err := c.giveUpAll(ctx, p, b); err != nil {
+			return err
 		}
 	}
-	groups = slices.DeleteFunc(groups, func(g *groupdef.Group) bool {
-		had := slices.ContainsFunc(g.Former, func(f groupdef.Former) bool { return f.Subscriber == id.Subscriber })
-		return !had && g.Subscription(id.Subscriber) == nil
-	})
-	if len(groups) == 0 {
-		return nil, fmt.Errorf("%w; it has %q", ErrNoSuchSubscription, distinctNames(names))
+	if err := c.undefine(ctx, p); err != nil {
+		return err
 	}
-	return groups, nil
+	if err := c.forgetRemoved(ctx, p); err != nil {
+		return err
+	}
+	c.cfg.Wake()
+	if !backoff.Sleep(ctx, groupdef.MaxAge) { // until no receiver begins to store such messages
+		return ctx.Err()
+	}
+	if err := c.checkPlan(ctx, p); err != nil { // an instance that has started meanwhile keeps the messages
+		return err
+	}
+	return c.giveUpAll(ctx, p, b)
 }
 
-func (o *Operator) checkAbsent(ctx context.Context, id SubscriptionID) error {
+func (c *change) giveUpAll(ctx context.Context, p *removalPlan, b Bulk) error {
+	for _, s := range p.selections() {
+		if c.isFull(b, 0) {
+			break
+		}
+		c.only = s.only
+		c.blockers = nil
+		if err := c.batches(ctx, s.filter, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (o *Operator) checkPlan(ctx context.Context, p *removalPlan) error {
 	instances, err := o.instances.All(ctx)
-	if err == nil && anyHas(instances, id) {
-		return ErrSubscriptionRuns
+	if err != nil {
+		return err
 	}
-	return err
+	return p.check(instances)
 }
 
-// undefine returns when no receiver begins to store messages for the subscription.
-func (o *Operator) undefine(ctx context.Context, id SubscriptionID, groups []*groupdef.Group) error {
-	for _, g := range groups {
-		_, err := groupdef.Update(ctx, o.store, g.Version, g.Name, func(g *groupdef.Group) error {
-			g.Remove(id.Subscriber)
-			return o.checkAbsent(ctx, id)
+// undefine changes the stored definitions, and puts them into the plan.
+func (o *Operator) undefine(ctx context.Context, p *removalPlan) error {
+	for i, planned := range p.after {
+		stored, err := groupdef.Update(ctx, o.store, planned.Version, planned.Name, func(g *groupdef.Group) error {
+			if err := o.checkPlan(ctx, p); err != nil {
+				return err
+			}
+			return groupdef.MarkRemoved(ctx, o.store, g, p.apply(g))
 		})
 		if err != nil {
 			return err
 		}
+		p.after[i] = stored
 	}
-	if err := o.subscriptionPauses().Delete(ctx, id.entryName()); err != nil {
-		return err
+	return nil
+}
+
+// forgetRemoved deletes what operators have set for the subscription, and for its group if that has ended too.
+func (o *Operator) forgetRemoved(ctx context.Context, p *removalPlan) error {
+	var errs []error
+	if p.endsSubscription() {
+		errs = append(errs, o.subscriptionPauses().Delete(ctx, p.id.entryName()), o.workersChanges().Delete(ctx, p.id.entryName()))
 	}
-	if !backoff.Sleep(ctx, groupdef.MaxAge) {
-		return ctx.Err()
+	if p.endsGroup() {
+		errs = append(errs, o.pauses.Delete(ctx, p.id.Group))
 	}
-	return o.checkAbsent(ctx, id) // an instance that has started meanwhile keeps the messages
+	for _, g := range p.after {
+		if len(g.Subscriptions) == 0 {
+			errs = append(errs, o.forgetGroup(ctx, g))
+		}
+	}
+	return errors.Join(errs...)
 }

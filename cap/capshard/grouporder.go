@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
@@ -17,7 +18,8 @@ import (
 // shardDefinitions has a copy of each shard's definitions. It is safe for concurrent use.
 type shardDefinitions struct {
 	catalogs []*groupdef.Catalog
-	answers  atomic.Int64 // the index of the shard that has answered last
+	answers  atomic.Int64              // the index of the shard that has answered last
+	failedAt atomic.Pointer[time.Time] // when a shard has last not answered drops
 }
 
 func newShardDefinitions(shards map[string]storage.Storage, version string) *shardDefinitions {

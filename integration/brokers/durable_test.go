@@ -4,10 +4,12 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -51,23 +53,26 @@ func (r roles) start(t *testing.T, subs ...subscribe.Subscription) *cap.Bus {
 	return harness.StartBus(t, r.store, tr, harness.WithSubscriptions(subs...), func(o *cap.Options) {
 		o.Version = r.version
 		o.DefaultGroupName = matrixGroup
-		o.AllowUnroutable = true
 	})
 }
 
-// remove returns when an instance has removed the bindings of a subscription.
-func (r roles) remove(t *testing.T, bus *cap.Bus, name string) operator.Removal {
+func (r roles) remove(t *testing.T, name string) operator.Removal {
 	t.Helper()
-	op, err := bus.Operator()
+	op, err := operator.New(r.store, operator.Config{})
 	harness.Must(t, err)
 	removal, err := op.RemoveSubscription(t.Context(), operator.SubscriptionID{Group: matrixGroup, Subscriber: name}, operator.RemoveOptions{})
 	harness.Must(t, err)
-	testwait.Eventually(t, "the instance has called Unbind", func() bool {
+	return removal
+}
+
+// awaitUnbinding returns when no instance is going to call Unbind.
+func (r roles) awaitUnbinding(t *testing.T) {
+	t.Helper()
+	testwait.Eventually(t, "no topic is left to unbind", func() bool {
 		groups, err := groupdef.All(t.Context(), r.store)
 		harness.Must(t, err)
-		return len(groups[0].Unneeded) == 0
+		return !slices.ContainsFunc(groups, func(g *groupdef.Group) bool { return len(g.Unneeded) > 0 })
 	})
-	return removal
 }
 
 func (r roles) rowsOf(topic string) (n int) {
@@ -127,7 +132,7 @@ func TestSubscriptionWithoutAnInstanceMissesNothing(t *testing.T) {
 	})
 }
 
-func TestRemovedSubscriptionLosesItsBinding(t *testing.T) {
+func TestRemovedTopicIsDropped(t *testing.T) {
 	t.Parallel()
 	eachBroker(t, []string{"rabbitmq", "sqlqueue", "sqlqueue-mariadb", "nats"}, func(t *testing.T, r roles) {
 		t.Helper()
@@ -144,9 +149,10 @@ func TestRemovedSubscriptionLosesItsBinding(t *testing.T) {
 		publishInOrder(t, bus, "order.paid", 3)
 		testwait.Eventually(t, "the messages wait", func() bool { return r.rowsOf("order.paid") == 3 })
 
-		if removal := r.remove(t, bus, "order.paid"); removal.Done != 3 || !slices.Equal(removal.Unbound, []string{"order.paid"}) {
+		if removal := r.remove(t, "order.paid"); removal.Done != 3 || len(removal.Queues) > 0 {
 			t.Fatalf("the removal is %+v", removal)
 		}
+		r.awaitUnbinding(t)
 		publishInOrder(t, bus, "order.paid", 1)
 		placed.WaitFor(t, publishInOrder(t, bus, "order.placed", 1)) // its key puts it behind the other
 		if n := r.rowsOf("order.paid"); n != 3 {
@@ -160,5 +166,37 @@ func TestRemovedSubscriptionLosesItsBinding(t *testing.T) {
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "order.paid", "returned", cap.WithKey("k")))
 		paid.Wait(t, 1)
 		paid.Exactly(t, []string{"returned"})
+	})
+}
+
+func TestLastRemovalDescribesTheQueue(t *testing.T) {
+	t.Parallel()
+	eachBroker(t, []string{"rabbitmq", "sqlqueue", "kafka", "nats", "redis"}, func(t *testing.T, r roles) {
+		t.Helper()
+		var handled harness.Journal
+		other := subscribe.To("order.placed", handled.Handle, subscribe.Group("other"))
+		harness.Stop(t, r.start(t, subscribe.To("order.paid", handled.Handle), other))
+		bus := r.start(t, other)
+
+		removal := r.remove(t, "order.paid")
+		if len(removal.Queues) != 1 {
+			t.Fatalf("the removal is %+v", removal)
+		}
+		queue := removal.Queues[0]
+		t.Log(queue.Delete)
+		if queue.Assumed || !slices.ContainsFunc(queue.Delete, func(command string) bool { return strings.Contains(command, queue.Name) }) {
+			t.Errorf("the queue is %+v", queue)
+		}
+		routes := bus.Options().Transport.Traits().Routing
+		if queue.KeepsFilling == routes || slices.Contains(removal.Unbound, "order.paid") != routes {
+			t.Errorf("the removal is %+v", removal)
+		}
+		r.awaitUnbinding(t)
+		if routes {
+			publishInOrder(t, bus, "order.paid", 1)
+			testwait.Eventually(t, "the topic is unroutable", func() bool {
+				return slices.ContainsFunc(r.store.Records(storage.Outbox), func(rec *storage.Record) bool { return lasterror.Unroutable.Is(rec.LastError) })
+			})
+		}
 	})
 }

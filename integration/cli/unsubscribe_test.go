@@ -37,7 +37,8 @@ func TestSubscriptionWithoutAnInstanceIsRemoved(t *testing.T) {
 			if absent := decode[operator.Stats](s.run(0, "stats --json")).Absent; len(absent) > 0 {
 				t.Errorf("absent are %+v", absent)
 			}
-			s.run(0, "audit mail").has("remove-subscription", "give-up")
+			s.run(0, "audit mail").has("remove-subscription")
+			s.run(cli.ExitProblems, "retry --received --subscriber mail --yes").has("its subscription was removed")
 		})
 	}
 }

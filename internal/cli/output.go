@@ -10,6 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 	"unicode"
+
+	"github.com/capbus/gocap/internal/util/shell"
 )
 
 // Everything that comes from a database is printed through this file, so that it cannot
@@ -138,11 +140,5 @@ func plural(n int, noun string) string {
 
 // shellQuote quotes a word of a suggested command.
 func shellQuote(word string) string {
-	special := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._/-", r)
-	}
-	if word != "" && !strings.ContainsFunc(word, special) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	return shell.Quote(word)
 }

@@ -35,6 +35,7 @@ func (c *Consumer) RecallQueues(ctx context.Context) {
 
 // RememberQueues is called once the broker has the queues of the sources.
 func (c *Consumer) RememberQueues(ctx context.Context, srcs []transport.Source) {
+	c.describeQueues(ctx, srcs)
 	if !c.hasLastingQueues() {
 		return
 	}

@@ -15,7 +15,8 @@ import (
 // sending instance stores the rows itself.
 
 // StoreForAbsent stores messages of one topic in each defined group that takes the topic, except those to whose
-// queues the transport delivers them. It reports whether there was such a group.
+// queues the transport delivers them. It reports whether there was such a group, or one that drops the topic.
+// Such a group lives on after a removal, and a broker would still route the topic to it.
 func (c *Consumer) StoreForAbsent(ctx context.Context, msgs []*transport.Message, queues []string) (stored bool, _ error) {
 	definitions, err := c.definitions.Current(ctx)
 	if err != nil {
@@ -23,6 +24,7 @@ func (c *Consumer) StoreForAbsent(ctx context.Context, msgs []*transport.Message
 	}
 	topic := msgs[0].Topic
 	for name, d := range definitions {
+		stored = stored || len(d.Subscriptions) > 0 && c.definitions.Drops(name, topic)
 		if slices.Contains(queues, QueueName(name, c.cfg.Version)) || !d.Takes(topic) {
 			continue
 		}

@@ -22,13 +22,14 @@ type QueueNote struct {
 	Queue       string
 }
 
-func (n QueueNote) name() string {
+// Name returns that of the entry.
+func (n QueueNote) Name() string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(n.Destination+"\x00"+n.Queue)))
 }
 
 // Read implements transport.Note.
 func (n QueueNote) Read(ctx context.Context) ([]byte, error) {
-	found, err := n.Store.FindEntries(ctx, n.Kind, []string{n.name()})
+	found, err := n.Store.FindEntries(ctx, n.Kind, []string{n.Name()})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
@@ -37,5 +38,5 @@ func (n QueueNote) Read(ctx context.Context) ([]byte, error) {
 
 // Write implements transport.Note.
 func (n QueueNote) Write(ctx context.Context, value []byte) error {
-	return n.Store.PutEntry(ctx, storage.Entry{Kind: n.Kind, Name: n.name(), Value: value}, 0)
+	return n.Store.PutEntry(ctx, storage.Entry{Kind: n.Kind, Name: n.Name(), Value: value}, 0)
 }

@@ -79,6 +79,11 @@ func (t *Topology) Flush(ctx context.Context, published []string) error {
 	return nil
 }
 
+// ForgetGroup deletes the KnownGroup of a group that has no subscription left.
+func ForgetGroup(ctx context.Context, store storage.Metadata, version, group string) error {
+	return store.DeleteEntry(ctx, KnownGroups, storage.ID(ids.Derived(version, group)).String())
+}
+
 func refresh[T any](ctx context.Context, t *Topology, kind string, id storage.ID, value T) error {
 	if time.Since(t.written[id]) < topologyRefresh {
 		return nil

@@ -8,23 +8,21 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/transport"
 )
 
-// An operator who removes a subscription may have no connection to the broker, so a running instance removes the
-// bindings. It claims that in the definition, and a Start that needs one of the topics waits for it. A late
-// Unbind could otherwise remove the binding that this Start declares.
+// An operator who removes the last subscription of a group may have no connection to the broker, so a running instance
+// removes the bindings. It claims that in the definition, and a Start with that group waits for it. A late
+// Unbind could otherwise remove a binding that this Start declares.
 
-var errUnbinding = errors.New("another instance is removing the binding of one of its topics")
+var errUnbinding = errors.New("another instance is removing the bindings of the group")
 
-// checkUnbinding returns errUnbinding while a running instance may remove a binding that this one needs.
+// checkUnbinding returns errUnbinding while a running instance may remove a binding of a group.
 func (r *Reporter) checkUnbinding(ctx context.Context, g *groupdef.Group) error {
-	isNeeded := func(topic string) bool {
-		return slices.ContainsFunc(r.program[g.Name], func(s groupdef.Subscription) bool { return slices.Contains(s.Topics(), topic) })
-	}
-	if g.Unbinder == "" || !slices.ContainsFunc(g.Unneeded, isNeeded) {
+	if g.Unbinder == "" {
 		return nil
 	}
 	peers, err := r.readPeers(ctx)
@@ -55,16 +53,19 @@ func (r *Reporter) unbindUnneeded(ctx context.Context, groups groupdef.Groups, p
 // unbind takes the claim from its former holder, who is this instance or no longer runs.
 func (r *Reporter) unbind(ctx context.Context, group, formerHolder string) error {
 	claimed, err := groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
-		if g.Unbinder == formerHolder {
+		switch {
+		case g.Unbinder != formerHolder:
+		case len(g.Subscriptions) > 0:
+			return r.keepBindings(ctx, g)
+		default:
 			g.Unbinder = r.self.ID
-			g.Unneeded = slices.DeleteFunc(g.Unneeded, g.HasTopic)
 		}
 		return nil
 	})
 	if err != nil || claimed.Unbinder != r.self.ID {
 		return err
 	}
-	outage := r.unbindInBroker(transport.ContextWithKeptTopics(ctx, claimed.Topics()), group, claimed.Unneeded)
+	outage := r.unbindInBroker(ctx, group, claimed.Unneeded)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
 	defer cancel()
 	_, err = groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
@@ -79,24 +80,40 @@ func (r *Reporter) unbind(ctx context.Context, group, formerHolder string) error
 	return errors.Join(outage, err)
 }
 
+// keepBindings has the receivers drop the unneeded topics of a group that lives on. It has some if 0.13.0 has removed
+// a subscription, or if one has returned before the group was unbound.
+func (r *Reporter) keepBindings(ctx context.Context, g *groupdef.Group) error {
+	removed := slices.DeleteFunc(slices.Clone(g.Former), func(f groupdef.Former) bool { return !slices.Contains(g.Unneeded, f.Topic) })
+	g.Unneeded = nil
+	g.Unbinder = ""
+	return groupdef.MarkRemoved(ctx, r.store, g, removed)
+}
+
 // unbindInBroker returns only an error after which another attempt can succeed. It logs any other.
 func (r *Reporter) unbindInBroker(ctx context.Context, group string, topics []string) error {
 	if len(topics) == 0 || r.e.Local != nil { // an in-process queue ends with its process
 		return nil
 	}
-	queue := consumer.QueueName(group, r.self.Version)
-	err := errors.ErrUnsupported
-	if unbinder, ok := transport.As[transport.Unbinder](r.monitor.Options.Transport); ok {
-		err = unbinder.Unbind(ctx, queue, topics...)
+	source := consumer.QueueName(group, r.self.Version)
+	queue, err := metadata.FindGroupQueue(ctx, r.store, source)
+	if err != nil || queue != nil && !queue.Unbinds { // the removal has said that it keeps filling
+		return err
 	}
-	attrs := []slog.Attr{slog.String("queue", queue), slog.Any("topics", topics)}
+	err = errors.ErrUnsupported
+	if unbinder, ok := transport.As[transport.Unbinder](r.monitor.Options.Transport); ok {
+		err = unbinder.Unbind(ctx, source, topics...)
+	}
+	attrs := []slog.Attr{slog.String("group", group), slog.Any("topics", topics)}
+	if queue != nil {
+		attrs = append(attrs, slog.String("queue", queue.Name))
+	}
 	switch {
 	case err == nil:
-		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "bindings of a removed subscription removed", attrs...)
+		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "bindings of a removed group removed", attrs...)
 	case errors.Is(err, transport.ErrUnavailable) || ctx.Err() != nil:
 		return err
 	default:
-		r.log.Log.LogAttrs(ctx, slog.LevelWarn, "the bindings of a removed subscription remain; remove them in the broker, see docs/deploying.md#removing-a-subscription",
+		r.log.Log.LogAttrs(ctx, slog.LevelWarn, "the queue of a removed group keeps filling unless you have deleted it; see docs/deploying.md#removing-a-subscription",
 			append(attrs, slog.Any("err", err))...)
 	}
 	return nil

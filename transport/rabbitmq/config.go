@@ -294,17 +294,21 @@ func (c Config) destination() string {
 	if c.Destination != "" {
 		return c.Destination
 	}
-	u, err := amqp091.ParseURI(c.URL)
-	if err != nil {
+	if _, err := amqp091.ParseURI(c.URL); err != nil {
 		return ""
-	}
-	vhost := u.Vhost
-	if raw := c.AMQP.Connection.AmqpConfig; raw != nil && raw.Vhost != "" {
-		vhost = raw.Vhost
 	}
 	hosts := c.hosts()
 	slices.Sort(hosts)
-	return strings.Join(hosts, ",") + " " + vhost + " " + c.exchangeLabel()
+	return strings.Join(hosts, ",") + " " + c.vhost() + " " + c.exchangeLabel()
+}
+
+// vhost returns the virtual host of the connections.
+func (c Config) vhost() string {
+	if raw := c.AMQP.Connection.AmqpConfig; raw != nil && raw.Vhost != "" {
+		return raw.Vhost
+	}
+	u, _ := amqp091.ParseURI(c.URL) // Validate reports an error
+	return u.Vhost
 }
 
 // exchangeLabel is the name of the exchange, or that there is one a topic.

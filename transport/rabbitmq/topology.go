@@ -179,7 +179,7 @@ func (c Config) bindOn(ch *amqp091.Channel, q queueSpec, topics []string) error 
 }
 
 // Unbind removes topics from a group. Starting a bus only adds bindings, so messages
-// of a removed subscription keep arriving and are stored as unhandled. The group is
+// of a removed subscription keep arriving, and the receivers drop them. The group is
 // the full name, including the version ("coupon.v1"), and topics are the subscribed
 // patterns. A topic that is not bound is ignored. A group without a queue causes
 // ErrNoGroup. If the version contains a dot, call Unbind on the result of ForVersion.
@@ -191,23 +191,11 @@ func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) 
 		parts = append(parts, t.ForVersion(group[dot+1:]).(*Transport).split(src)...)
 	}
 	for _, p := range parts {
-		if err := p.unbind(ctx, group, p.cfg.onlyFor(p.src.Topics, transport.KeptTopics(ctx))); err != nil {
+		if err := p.unbind(ctx, group, p.cfg.withRouted(p.src.Topics)); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// onlyFor returns the topics whose bindings the removed patterns need, and the kept ones do not.
-func (c Config) onlyFor(removed, kept []string) []string {
-	kept = c.withRouted(kept)
-	return slices.DeleteFunc(c.withRouted(removed), func(topic string) bool {
-		from := c.binding(topic)
-		return slices.ContainsFunc(kept, func(other string) bool {
-			needed := c.binding(other)
-			return needed.Exchange == from.Exchange && needed.Key == from.Key
-		})
-	})
 }
 
 func (t *Transport) unbind(ctx context.Context, group string, topics []string) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -60,7 +61,10 @@ func TestRetryOfAMessageThatNoSubscriptionHadTaken(t *testing.T) {
 				r := publisher.Again(t, opts, other, subscribe.To("price", j.Handler, c.opts...)).Started(t)
 				testrig.Elapse(time.Minute)
 				testrig.MustDo(t, r.Stop(t.Context()))
-				_, err := remove(t, r, "price", operator.RemoveOptions{}) // its binding stays
+				_, err := groupdef.Update(t.Context(), r.Store, "v1", "test", func(g *groupdef.Group) error {
+					g.Remove("price") // without a mark, its messages are stored without a subscription
+					return nil
+				})
 				testrig.MustDo(t, err)
 				if c.keyless {
 					testrig.MustDo(t, publisher.Publish(t.Context(), cap.NoTx, "price", "old"))

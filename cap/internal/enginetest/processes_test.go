@@ -151,11 +151,11 @@ func TestJobThatNoWorkerHasStaysUnroutable(t *testing.T) {
 		tables := testrig.New(t, cap.Options{})
 		counter := &callCounter{}
 		opts := cap.Options{Storage: faultstore.Wrap(tables.Store, faultstore.Hooks{Before: counter.count})}
-		gone := startProcess(t, tables, opts, subscribe.To("rare", testrig.Discard[string]))
+		gone := startProcess(t, tables, opts, subscribe.To("rare", testrig.Discard[string], subscribe.Group("gone")))
 		first := startProcess(t, tables, opts, subscribe.To("a", testrig.Discard[string]))
 		startProcess(t, tables, opts, subscribe.To("b", testrig.Discard[string]))
 		testrig.MustDo(t, gone.Stop(t.Context()))
-		_, err := remove(t, tables, "rare", operator.RemoveOptions{})
+		_, err := tables.MustOperator(t).RemoveSubscription(t.Context(), operator.SubscriptionID{Group: "gone", Subscriber: "rare"}, operator.RemoveOptions{})
 		testrig.MustDo(t, err)
 		counter.reset()
 		testrig.MustDo(t, first.Publish(t.Context(), cap.NoTx, "rare", "x"))

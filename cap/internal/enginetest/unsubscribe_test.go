@@ -15,7 +15,6 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 )
 
 // unbindingQueue records the calls of Unbind, which take a time.
@@ -28,7 +27,7 @@ type unbindingQueue struct {
 
 func (q unbindingQueue) Unbind(ctx context.Context, group string, topics ...string) error {
 	time.Sleep(q.takes)
-	q.calls.Add(fmt.Sprint("unbind ", group, topics, " but keep ", transport.KeptTopics(ctx)))
+	q.calls.Add(fmt.Sprint("unbind ", group, topics))
 	return nil
 }
 
@@ -64,7 +63,7 @@ func TestOperatorRemovesASubscription(t *testing.T) {
 			if err != nil || len(stats.Absent) != 1 || stats.Absent[0].Subscriber != "order.placed" {
 				t.Errorf("absent are %+v, %v", stats.Absent, err)
 			}
-			if got, err := remove(t, r, "order.placed", opts); err != nil || got.Done != 3 || !slices.Equal(got.Unbound, []string{"order.placed"}) {
+			if got, err := remove(t, r, "order.placed", opts); err != nil || got.Done != 3 || !slices.Equal(got.Topics, []string{"order.placed"}) {
 				t.Errorf("with %+v: %+v, %v", opts, got, err)
 			}
 		}
@@ -72,7 +71,7 @@ func TestOperatorRemovesASubscription(t *testing.T) {
 		if got := inboxStates(r, "order.placed", "order.placed"); !maps.Equal(got, map[string]int{"failed " + storage.GivenUpError: 3}) {
 			t.Errorf("its rows are %v", got)
 		}
-		calls.Want(t, "unbind test.v1[order.placed] but keep [order.*]")
+		calls.Want(t)
 		audit, err := r.MustOperator(t).Audit(t.Context(), "", 10)
 		if err != nil || !slices.ContainsFunc(audit, func(e operator.AuditEntry) bool { return e.Action == operator.ActionRemoveSubscription }) {
 			t.Errorf("the audit log is %+v, %v", audit, err)
@@ -87,35 +86,19 @@ func TestOperatorRemovesASubscription(t *testing.T) {
 	})
 }
 
-func TestRemovalKeepsABindingThatIsNeeded(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r, calls := withUnbinding(t, 0)
-		kept := on("t", subscribe.Name("kept"))
-		testrig.MustDo(t, beside(t, r, kept, on("t", subscribe.Name("dropped"))).Started(t).Stop(t.Context()))
-		beside(t, r, kept).Started(t)
-		if got, err := remove(t, r, "dropped", operator.RemoveOptions{}); err != nil || len(got.Unbound) > 0 {
-			t.Errorf("got %+v, %v", got, err)
-		}
-		testrig.Elapse(time.Minute)
-		calls.Want(t)
-	})
-}
-
-func TestStartWaitsForTheRemovalOfItsBinding(t *testing.T) {
+func TestStartWaitsUntilItsGroupIsUnbound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, calls := withUnbinding(t, 8*time.Second)
-		next := beside(t, r, on("a"), on("b")).Started(t)
-		testrig.MustDo(t, next.Stop(t.Context()))
-		beside(t, r, on("a")).Started(t)
+		testrig.MustDo(t, beside(t, r, on("b")).Started(t).Stop(t.Context()))
+		beside(t, r, on("a", subscribe.Group("other"))).Started(t)
 		_, err := remove(t, r, "b", operator.RemoveOptions{})
 		testrig.MustDo(t, err)
 		testrig.Elapse(5 * time.Second)
-		testrig.MustDo(t, next.Start(t.Context()))
+		beside(t, r, on("c")).Started(t) // it may share the binding of b
 		calls.Add("started")
 		testrig.Elapse(time.Minute)
-		calls.Want(t, "unbind test.v1[b] but keep [a]", "started")
+		calls.Want(t, "unbind test.v1[b]", "started")
 	})
 }
 
@@ -134,19 +117,6 @@ func TestRemovalAllowsANewNameAndItsRollback(t *testing.T) {
 	}
 }
 
-func TestRemovalNamesTheTopicsThatStay(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r, calls := withUnbinding(t, 0)
-		testrig.MustDo(t, beside(t, r, on("a"), on("order.*"), on("order.placed")).Started(t).Stop(t.Context()))
-		beside(t, r, on("a")).Started(t)
-		_, err := remove(t, r, "order.*", operator.RemoveOptions{})
-		testrig.MustDo(t, err)
-		testrig.Elapse(time.Minute)
-		calls.Want(t, "unbind test.v1[order.*] but keep [a order.placed]")
-	})
-}
-
 func TestRemovalIsRefusedForAHandlerThatRunsInAnOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -159,21 +129,23 @@ func TestRemovalIsRefusedForAHandlerThatRunsInAnOrder(t *testing.T) {
 	})
 }
 
-func TestRemovedBroadcastLosesItsBinding(t *testing.T) {
+func TestRemovedBroadcastIsDropped(t *testing.T) {
 	t.Parallel()
 	cache := subscribe.Broadcast(func(context.Context) {})
-	for _, dropped := range []string{"stock.changed", "price.*"} {
+	for dropped, topic := range map[string]string{"stock.changed": "stock.changed", "price.*": "price.raised"} {
 		synctest.Test(t, func(t *testing.T) {
 			r, calls := withUnbinding(t, 0)
 			kept := on("price.changed", cache)
 			testrig.MustDo(t, beside(t, r, kept, on(dropped, cache)).Started(t).Stop(t.Context()))
-			beside(t, r, kept).Started(t)
+			bus := beside(t, r, kept).Started(t)
 			testrig.Elapse(time.Minute)
 			id := operator.SubscriptionID{Group: "test.broadcast", Subscriber: dropped}
 			_, err := r.MustOperator(t).RemoveSubscription(t.Context(), id, operator.RemoveOptions{})
 			testrig.MustDo(t, err)
+			publishKeyed(t, bus, topic, "1")
+			wantRowsOf(t, r, topic, nil)
 			testrig.Elapse(time.Minute)
-			calls.Want(t, "unbind test.broadcast.v1["+dropped+"] but keep [price.changed]")
+			calls.Want(t)
 		})
 	}
 }

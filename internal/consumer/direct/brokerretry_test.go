@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer/internal/testrig"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/message/lasterror"
+	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -161,6 +162,28 @@ func TestMessageWithoutSubscriptionIsParked(t *testing.T) {
 		testrig.Elapse(10 * time.Minute)
 		if _, parked := b.ended(); len(parked) != 2 || parked[1].reason != "no subscription takes it" || len(r.Callbacks()) != 2 {
 			t.Errorf("parked %v, %d callbacks", parked, len(r.Callbacks()))
+		}
+	})
+}
+
+func TestMessageOfARemovedTopicIsAcked(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newRetryBroker()
+		r := testrig.Running(t, onBroker(b), subscribe.To("t", func(context.Context, string) error { return nil }, quick()))
+		_, err := groupdef.Update(t.Context(), r.Store, "v1", "test", func(g *groupdef.Group) error {
+			g.Add(groupdef.Subscription{Name: "removed", Handlers: []groupdef.Handler{{Name: "removed", Topic: "other"}}, BrokerRetry: true})
+			g.Remove("removed")
+			return groupdef.MarkRemoved(t.Context(), r.Store, g, g.Former)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		testrig.Elapse(groupdef.MaxAge)
+		b.send("other", "1", `""`)
+		testrig.Elapse(10 * time.Minute)
+		if acked, parked := b.ended(); len(acked) != 1 || len(parked) > 0 || len(r.Store.Records(storage.Inbox)) > 0 {
+			t.Errorf("acked %v, parked %v, and stored %v", acked, parked, r.Store.Records(storage.Inbox))
 		}
 	})
 }

@@ -71,6 +71,9 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 		}
 	}
 	for _, f := range stored.Former {
+		if g.ro.cfg.Definitions.Removals().Has(stored, f) {
+			continue
+		}
 		s := stored.Subscription(f.Subscriber)
 		if s != nil && f.Name == s.Name && !s.SharesOrder() && !s.Relays && !s.BrokerRetry && !stored.IsElsewhere(s.Name, f.Handler) {
 			d.lost = append(d.lost, lackingHandler{route: definedRoute(s, f.Handler), until: f.Until.Add(g.ro.cfg.UnhandledAfter)})

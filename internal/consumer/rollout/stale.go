@@ -58,8 +58,12 @@ func (ro *Rollout) endStale(ctx context.Context, lease *engine.Lease) (some bool
 	return len(recs) > 0, nil
 }
 
-// EndUnserved fails a row that is in flight, and has no subscription.
+// EndUnserved fails a row that is in flight, and has no subscription. It gives up one that a removal has yet to reach.
 func (ro *Rollout) EndUnserved(r *engine.Row) {
+	if ro.cfg.Definitions.HasEnded(r.Record) {
+		ro.cfg.Executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Fail, Error: storage.GivenUpError, After: ro.cfg.Policy.FailedRetention()})
+		return
+	}
 	ro.cfg.Log.Log.LogAttrs(r.Lease.Context(), slog.LevelError, "message not handled, no subscription takes it",
 		slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("subscriber", r.Subscriber), slog.String("msg_id", r.MessageID), ro.cfg.Log.Tenant(r.Headers))
 	ro.cfg.Executor.Record(r, ro.cfg.Policy.Final(r.Record, NoSubscription, false))

@@ -35,9 +35,10 @@ type Catalog struct {
 }
 
 type snapshot struct {
-	begun   time.Time // before the read
-	groups  Groups
-	decoded map[string]*Group // by stored value, so that an unchanged definition keeps its address
+	begun    time.Time // before the read
+	groups   Groups
+	decoded  map[string]*Group // by stored value, so that an unchanged definition keeps its address
+	removals Removals
 }
 
 // NewCatalog returns a Catalog that has not read anything.
@@ -49,6 +50,21 @@ func NewCatalog(store storage.Metadata, version string) *Catalog {
 
 // Latest returns the result of the last read.
 func (c *Catalog) Latest() Groups { return c.latest.Load().groups }
+
+// Removals returns the marks as of the last read.
+func (c *Catalog) Removals() Removals { return c.latest.Load().removals }
+
+// Drops is Removals.Drops as of the last read.
+func (c *Catalog) Drops(group, topic string) bool {
+	s := c.latest.Load()
+	return s.removals.Drops(s.groups.Of(group), topic)
+}
+
+// HasEnded is Removals.HasEnded as of the last read.
+func (c *Catalog) HasEnded(row *storage.Record) bool {
+	s := c.latest.Load()
+	return s.removals.HasEnded(s.groups.Of(row.Group), row.Subscriber, row.Topic)
+}
 
 // Current returns definitions that were stored at most MaxAge before the call.
 func (c *Catalog) Current(ctx context.Context) (Groups, error) {
@@ -76,21 +92,28 @@ func (c *Catalog) since(ctx context.Context, oldest time.Time) (Groups, error) {
 	if last.begun.After(oldest) {
 		return last.groups, nil
 	}
-	next := &snapshot{begun: time.Now(), groups: Groups{}, decoded: map[string]*Group{}}
+	next := &snapshot{begun: time.Now(), groups: Groups{}, decoded: map[string]*Group{}, removals: last.removals}
 	entries, err := c.store.Entries(ctx, storage.EntryQuery{Kind: Kind, Limit: metadata.MaxEntries})
 	if err != nil {
 		return nil, err
 	}
+	mayHaveNewMarks := false
 	for _, e := range entries {
 		g := last.decoded[string(e.Value)]
 		if g == nil {
 			if g, err = decode(e); err != nil {
 				return nil, err
 			}
+			mayHaveNewMarks = mayHaveNewMarks || len(g.Former) > 0
 		}
 		next.decoded[string(e.Value)] = g
 		if g.Version == c.version {
 			next.groups[g.Name] = g
+		}
+	}
+	if mayHaveNewMarks {
+		if next.removals, err = ReadRemovals(ctx, c.store); err != nil {
+			return nil, err
 		}
 	}
 	c.latest.Store(next)

@@ -28,7 +28,7 @@ type Group struct {
 	// authors may not have known of that instance.
 	Starter string `json:"starter,omitempty"`
 
-	// Unneeded lists the topics of removed subscriptions that may still be bound in the broker. Unbinder is the
+	// Unneeded lists the topics of a group without subscriptions that may still be bound in the broker. Unbinder is the
 	// instance that is removing those bindings.
 	Unneeded []string `json:"unneeded,omitempty"`
 	Unbinder string   `json:"unbinder,omitempty"`
