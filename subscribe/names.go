@@ -9,8 +9,9 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 )
 
-// Unrelated declares that the subscription is not a deployed one under a new name or in a new group. Start asks for
-// it if the program lacks that other subscription, and both take a topic. Each of them then gets every message.
+// Unrelated declares that the subscription is not a deployed one under a new name or in a new group, and does not
+// replace one. Start asks for it if the program lacks that other subscription, and both take a topic.
+// Each of them then gets every message.
 //
 // other is the name of that subscription. If it has the same name in another group, other is that group.
 // Either of the two may have the option, and it may be given several times.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/message/pattern"
+	"github.com/capbus/gocap/internal/util/shell"
 )
 
 // Program is the subscriptions of one instance, by group.
@@ -15,8 +16,8 @@ func (p Program) Subscription(group, name string) *Subscription {
 	return (&Group{Subscriptions: p[group]}).Subscription(name)
 }
 
-// CheckNames refuses a program that seems to have renamed a subscription of the group. It does if it lacks a
-// stored one, and brings a new one for its topics. Both would get every message.
+// CheckNames refuses a program that seems to have renamed or merged a subscription of the group. It does if it lacks a
+// stored one, and brings a new one or a new topic for its messages. Both would get every message.
 func (g *Group) CheckNames(p Program) error {
 	own := &Group{Subscriptions: p[g.Name]}
 	for _, s := range own.Subscriptions {
@@ -42,34 +43,53 @@ func (g *Group) checkPair(own *Group, s, stored Subscription) error {
 			renamesOrder := h.Name == old.Name && s.SharesOrder() && stored.SharesOrder() && !g.Knows(s.Name) && own.Subscription(stored.Name) == nil
 			renamesHandler := g.isNew(s, h) && !own.Knows(old.Name)
 			splitsMessages := (s.BrokerRetry || stored.BrokerRetry) && !own.Knows(old.Name) && !g.hasHad(s.Name, h.Topic)
+			absorbsHandler := !own.Knows(old.Name) && !g.hasHad(s.Name, h.Topic) && !g.hasTaken(h.Name, old.Topic)
 			unrelated := names(s.Unrelated, stored.Name, old.Name) || names(stored.Unrelated, s.Name, h.Name)
 			switch {
 			case splitsMessages:
 				return fmt.Errorf("topic %s of subscription %s in group %s is new, and this program lacks the subscription %s, which also takes its messages, "+
-					"but with BrokerRetry only one of them would get each; keep the old name with subscribe.Name(%q), give a different handler its own subscribe.Group, "+
-					"or first remove that subscription (docs/deploying.md#removing-a-subscription)",
-					h.Topic, h.Name, g.Name, old.Name, old.Name)
+					"but with BrokerRetry only one of them would get each; keep the old name with subscribe.Name(%q), or give a different handler its own subscribe.Group; %s",
+					h.Topic, h.Name, g.Name, old.Name, old.Name, RemovalAdvice(g.Name, old.Name))
 			case unrelated:
 			case renamesOrder:
 				return fmt.Errorf("the order %s of group %s is new, and this program lacks the order %s, which has the same handler %s; "+
 					"keep the old name in subscribe.OrderedWith or Sequential, or add subscribe.Unrelated(%q) if no key needs its order during the rollout; "+
-					"a different handler also needs a subscribe.Name of its own",
-					s.Name, g.Name, stored.Name, h.Name, stored.Name)
+					"a different handler also needs a subscribe.Name of its own; %s",
+					s.Name, g.Name, stored.Name, h.Name, stored.Name, RemovalAdvice(g.Name, stored.Name))
 			case renamesHandler:
 				return fmt.Errorf("subscription %s of group %s is new, and this program lacks the subscription %s, which also takes its messages, "+
-					"so a renamed handler would get them twice; keep the old name with subscribe.Name(%q), or add subscribe.Unrelated(%q) if they are different handlers "+
-					"(docs/deploying.md#changing-subscriptions)",
-					h.Name, g.Name, old.Name, old.Name, old.Name)
+					"so a renamed handler would get them twice; keep the old name with subscribe.Name(%q), or add subscribe.Unrelated(%q) if they are different handlers; %s",
+					h.Name, g.Name, old.Name, old.Name, old.Name, RemovalAdvice(g.Name, old.Name))
+			case absorbsHandler:
+				return fmt.Errorf("subscription %s of group %s now also takes the messages of the subscription %s, which this program lacks, "+
+					"so a merged handler would get them twice; keep both subscriptions, which may share a function, or follow docs/deploying.md#merging-subscriptions, "+
+					"or add subscribe.Unrelated(%q) if they are different handlers; %s",
+					h.Name, g.Name, old.Name, old.Name, RemovalAdvice(g.Name, old.Name))
 			}
 		}
 	}
 	return nil
 }
 
+// RemovalAdvice ends a refusal. It is for tables that have a subscription which no program will run again,
+// as after a restore or on a developer's machine.
+func RemovalAdvice(group, name string) string {
+	return fmt.Sprintf("if %s is gone from group %s for good, remove it and give up its waiting messages with `gocap unsubscribe %s %s` (docs/deploying.md#if-start-refuses-a-subscription)",
+		name, group, shell.Quote(group), shell.Quote(name))
+}
+
 // isNew reports whether the group has never had a handler of a subscription.
 func (g *Group) isNew(s Subscription, h Handler) bool {
 	stored := g.Subscription(s.Name)
 	return !g.Knows(h.Name) && (stored == nil || stored.indexOfTopic(h.Topic) < 0)
+}
+
+// hasTaken reports whether a handler takes or took any message of a topic, in whichever subscription.
+func (g *Group) hasTaken(handler, topic string) bool {
+	takes := func(h Handler) bool { return h.Name == handler && pattern.Overlap(h.Topic, topic) }
+	has := func(s Subscription) bool { return slices.ContainsFunc(s.Handlers, takes) }
+	had := func(f Former) bool { return takes(f.Handler) }
+	return slices.ContainsFunc(g.Subscriptions, has) || slices.ContainsFunc(g.Former, had)
 }
 
 // hasHad reports whether a subscription has or had exactly this topic or pattern.
@@ -94,9 +114,15 @@ func (g *Group) CheckMove(p Program, from *Group) error {
 				continue
 			}
 			for _, h := range s.Handlers {
-				sameName := s.Name == stored.Name && ownInFormer.Subscription(s.Name) == nil || stored.hasHandler(h.Name) && !ownInFormer.Knows(h.Name)
-				if sameName && g.isNew(s, h) && stored.Overlaps(h.Topic) {
-					return MoveError(s.Name, g.Name, from.Name)
+				var moved string
+				switch {
+				case s.Name == stored.Name && ownInFormer.Subscription(s.Name) == nil:
+					moved = s.Name
+				case stored.hasHandler(h.Name) && !ownInFormer.Knows(h.Name):
+					moved = h.Name
+				}
+				if moved != "" && g.isNew(s, h) && stored.Overlaps(h.Topic) {
+					return fmt.Errorf("%w; %s", MoveError(s.Name, g.Name, from.Name), RemovalAdvice(from.Name, moved))
 				}
 			}
 		}
