@@ -10,3 +10,11 @@ type BacklogCounter interface {
 	// and returns when ctx ends. Any error means that the transport cannot tell, and is not logged.
 	Backlog(ctx context.Context, src Source) (int, error)
 }
+
+// ConsumerCounter is an optional interface by which a starting bus notices that its group already runs on other tables.
+type ConsumerCounter interface {
+	// Consumers returns how many consumers the source's queue has in all processes. It returns 0 for a queue that
+	// does not exist, or that other programs may read. It declares nothing, and returns when ctx ends. Any error
+	// means that the transport cannot tell.
+	Consumers(ctx context.Context, src Source) (int, error)
+}

@@ -27,7 +27,8 @@ func (s *startState) find(version, name string) *groupdef.Group {
 	return nil
 }
 
-// checkProgram refuses renamed and moved subscriptions. It writes nothing, so that a refused program leaves no trace.
+// checkProgram refuses renamed, merged and moved subscriptions, and the groups of other tables.
+// It writes nothing, so that a refused program leaves no trace.
 func (r *Reporter) checkProgram(ctx context.Context) (*startState, error) {
 	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
@@ -50,6 +51,9 @@ func (r *Reporter) checkProgram(ctx context.Context) (*startState, error) {
 		}
 	}
 	if err := r.checkGroups(drafts, s); err != nil {
+		return nil, err
+	}
+	if err := r.checkOtherDatabase(ctx, s); err != nil {
 		return nil, err
 	}
 	if o, ok := r.monitor.Options.Transport.(orderObserver); ok && extendsOrder(r.e.Consumer.Routes(), s.peers) {
