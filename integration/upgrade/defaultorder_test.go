@@ -124,6 +124,18 @@ func testScopedKeys(t *testing.T, d *deployment, firstProgram, secondProgram str
 	second.stop()
 }
 
+// testDerivedPublisherID checks that both versions derive the same id for the new outbox of a service.
+func testDerivedPublisherID(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	d.cfg.DefaultGroup = "shop"
+	entriesOf := func(program string) map[string]string {
+		start(t, program, "instance", d.cfg).stop()
+		return removeEntries(t, d.metadata, awaitEntries(t, d.metadata, entryCounts{"publisher": 1, "publisher-choice": 1}))
+	}
+	released := entriesOf(oldProgram)
+	wantFields(t, entriesOf(newProgram), released)
+}
+
 // withFaultyHandlers returns the configuration of an instance on which only handlers fail.
 func (d *deployment) withFaultyHandlers() service.Config {
 	cfg := d.cfg

@@ -2,8 +2,7 @@ package upgrade
 
 import (
 	"context"
-	"errors"
-	"sync/atomic"
+	"encoding/json"
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
@@ -14,77 +13,65 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// testReservationRollout retries two messages beside an instance of the release, which knows no reservations.
-// One retry completes, and the process of the other dies.
-func testReservationRollout(t *testing.T, d *deployment, oldProgram, newProgram string) {
+// failKey has a program leave a failed event of a key, which does not block the key.
+func (d *deployment) failKey(program, key string) service.Event {
+	d.t.Helper()
+	e := service.Event{Name: "inbox-failed", Key: key}
+	in := start(d.t, program, "faulty", d.withFaultyHandlers())
+	in.do("publish", e)
+	in.awaitReceived(e, operator.Failed)
+	in.stop()
+	return e
+}
+
+// testReservationRollout retries a message with the working tree. An instance of the release waits for the reserved row.
+func testReservationRollout(t *testing.T, d *deployment, oldProgram, _ string) {
 	t.Helper()
 	d.cfg.Lease = testwait.Timeout
-	faulty := d.cfg
-	faulty.Faulty = true
-	old := start(t, oldProgram, "old, faulty", faulty)
-	old.do("publish", service.Event{Name: "inbox-failed", Key: "completes"}, service.Event{Name: "inbox-failed", Key: "dies"})
-	failed := operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}
-	testwait.Eventually(t, "both have failed", func() bool {
-		l, err := d.operator.List(t.Context(), failed, operator.Page{})
-		return err == nil && len(l.Messages) == 2
-	})
-	old.stop()
-	old = start(t, oldProgram, "old", d.cfg)
+	failed := d.failKey(oldProgram, "k")
+	old := start(t, oldProgram, "old", d.cfg)
 
-	// wantBlocked publishes a message behind a reserved one, and then one that may run.
-	var want []service.Event
-	wantBlocked := func(key string) {
-		t.Helper()
-		behind := service.Event{Name: "behind " + key, Key: key}
-		beside := service.Event{Name: "beside " + key, Key: "other"}
-		old.do("publish", behind, beside)
-		old.await(beside.Name, func(h format3.History) bool { return h.Message.State == operator.Succeeded })
-		want = append(want, beside)
-		wantOneEffectEach(t, want, d.readEffects())
-	}
-	retry := func(key string, dies bool) (operator.Result, error) {
-		store := d.metadata.(storage.Storage)
-		var dead atomic.Bool
-		errDead := errors.New("the process is gone")
-		op, err := operator.New(faultstore.Wrap(store, faultstore.Hooks{
-			Before: func(context.Context, faultstore.Call) error {
-				if dead.Load() {
-					return errDead
-				}
-				return nil
-			},
-			EndReservation: func(ctx context.Context, r storage.Reservation, requeue []storage.ID) ([]storage.ID, error) {
-				wantBlocked(key)
-				dead.Store(dies)
-				if dies {
-					return nil, errDead
-				}
-				return store.EndReservation(ctx, r, requeue)
-			},
-		}), operator.Config{})
-		must(t, err)
-		return op.RetryMatching(t.Context(), operator.Filter{Box: operator.Received, Key: key}, operator.Bulk{})
-	}
-
-	if r, err := retry("completes", false); err != nil || r.Done != 1 {
+	behind := service.Event{Name: "behind", Key: failed.Key}
+	beside := service.Event{Name: "beside", Key: "other"}
+	store := d.metadata.(storage.Storage)
+	op, err := operator.New(faultstore.Wrap(store, faultstore.Hooks{
+		EndReservation: func(ctx context.Context, r storage.Reservation, requeue []storage.ID) ([]storage.ID, error) {
+			old.do("publish", behind, beside)
+			old.await(beside.Name, func(h format3.History) bool { return h.Message.State == operator.Succeeded })
+			wantOneEffectEach(t, []service.Event{beside}, d.readEffects())
+			return store.EndReservation(ctx, r, requeue)
+		},
+	}), operator.Config{})
+	must(t, err)
+	if r, err := op.RetryMatching(t.Context(), operator.Filter{Box: operator.Received, Key: failed.Key}, operator.Bulk{}); err != nil || r.Done != 1 {
 		t.Fatalf("the retry gives %+v, %v", r, err)
 	}
-	want = append(want, service.Event{Name: "inbox-failed", Key: "completes"}, service.Event{Name: "behind completes", Key: "completes"})
+	want := []service.Event{beside, failed, behind}
 	wantOneEffectEach(t, want, d.drain(len(want)))
-
-	if _, err := retry("dies", true); err == nil {
-		t.Fatal("the retry has survived")
-	}
-	blocked, err := d.operator.BlockedKeys(t.Context())
-	if err != nil || len(blocked.Keys) != 1 || blocked.Keys[0].Reason != operator.WaitHeld {
-		t.Fatalf("the blocked keys are %+v, %v", blocked, err)
-	}
-	current := start(t, newProgram, "new", d.cfg)
-	want = append(want, service.Event{Name: "behind dies", Key: "dies"})
-	wantOneEffectEach(t, want, d.drain(len(want)))
-	if l, err := d.operator.List(t.Context(), failed, operator.Page{}); err != nil || len(l.Messages) != 1 || l.Messages[0].Held {
-		t.Errorf("the failed messages are %+v, %v", l.Messages, err)
-	}
 	old.stop()
-	current.stop()
+}
+
+// testReservedRows has the retry of one version die while it has reserved a row. The other version restores the row
+// when the retry's lease has ended, which releases the key.
+func testReservedRows(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	failed := d.failKey(firstProgram, "k")
+	retry := launch(t, firstProgram, "retry", d.cfg)
+	must(t, json.NewEncoder(retry.stdin).Encode(service.Command{Op: "reserve and exit", Args: []string{failed.Key}}))
+	var reply service.Reply
+	if retry.replies.Decode(&reply) == nil {
+		t.Fatalf("the retry has survived: %s", reply.Error)
+	}
+	if row := launch(t, secondProgram, "reader", d.cfg).awaitReceived(failed, operator.Failed); !row.Held {
+		t.Fatal("the reserved row does not block its key")
+	}
+
+	second := start(t, secondProgram, "second", d.cfg)
+	behind := service.Event{Name: "behind", Key: failed.Key}
+	second.do("publish", behind)
+	wantOneEffectEach(t, []service.Event{behind}, d.drain(1))
+	if second.awaitReceived(failed, operator.Failed).Held {
+		t.Error("the restored row still blocks its key")
+	}
+	second.stop()
 }
