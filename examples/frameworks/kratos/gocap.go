@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/go-kratos/kratos/v2"
-	khttp "github.com/go-kratos/kratos/v2/transport/http"
+	"github.com/go-kratos/kratos/v3"
+	khttp "github.com/go-kratos/kratos/v3/transport/http"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"

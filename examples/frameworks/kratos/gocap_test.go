@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/go-kratos/kratos/v2"
+	"github.com/go-kratos/kratos/v3"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/examples/frameworks/internal/servicetest"

@@ -11,10 +11,10 @@ import (
 	"log"
 	"time"
 
-	"github.com/go-kratos/kratos/v2"
-	"github.com/go-kratos/kratos/v2/config"
-	"github.com/go-kratos/kratos/v2/config/file"
-	khttp "github.com/go-kratos/kratos/v2/transport/http"
+	"github.com/go-kratos/kratos/v3"
+	"github.com/go-kratos/kratos/v3/config"
+	"github.com/go-kratos/kratos/v3/config/file"
+	khttp "github.com/go-kratos/kratos/v3/transport/http"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"

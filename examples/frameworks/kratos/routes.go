@@ -3,7 +3,7 @@ package main
 import (
 	"net/http"
 
-	khttp "github.com/go-kratos/kratos/v2/transport/http"
+	khttp "github.com/go-kratos/kratos/v3/transport/http"
 
 	"github.com/capbus/gocap/examples/frameworks/internal/demo"
 )
