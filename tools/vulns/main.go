@@ -57,15 +57,6 @@ func (c call) String() string {
 	return fmt.Sprintf("%s: %s of %s %s, %s", c.id, c.function, c.module, c.version, fixed)
 }
 
-// onlyInitializesAvro reports whether a call merely sets up the Avro package, which the Pulsar client
-// imports. These advisories concern its decoder, but name no functions, so govulncheck reports every
-// function of the package. A call of any other function, such as Unmarshal, still fails the check.
-func (c call) onlyInitializesAvro() bool {
-	function, ok := strings.CutPrefix(c.function, "github.com/hamba/avro/v2..")
-	return ok && slices.Contains([]string{"GO-2026-5046", "GO-2026-5047", "GO-2026-5048"}, c.id) &&
-		slices.Contains([]string{"init", "Freeze$1", "Freeze$2"}, function) // the last two fill a sync.Pool
-}
-
 // look checks the module in dir, which is relative to the repository's root. Building the call
 // graph takes most of the time, so it is built only if a vulnerable package of a module is imported.
 func look(dir string) ([]call, error) {
@@ -173,10 +164,7 @@ func calls(text []byte, l level) ([]call, error) {
 			continue // it is there, and not called
 		}
 		at := f.Trace[0]
-		c := call{f.OSV, at.Module, at.Version, f.FixedVersion, strings.Trim(at.Package+"."+at.Receiver+"."+at.Function, ".")}
-		if !c.onlyInitializesAvro() {
-			all = append(all, c)
-		}
+		all = append(all, call{f.OSV, at.Module, at.Version, f.FixedVersion, strings.Trim(at.Package+"."+at.Receiver+"."+at.Function, ".")})
 	}
 	if modules == 0 {
 		return nil, errors.New("govulncheck has looked at no module")

@@ -7,7 +7,7 @@ go 1.27.0
 replace github.com/capbus/gocap => ../../
 
 require (
-	github.com/apache/pulsar-client-go v0.21.0
+	github.com/apache/pulsar-client-go v0.22.0
 	github.com/capbus/gocap v0.0.0-20261231090841-96cc3295b7bd
 )
 
@@ -28,7 +28,7 @@ require (
 	github.com/golang-jwt/jwt/v5 v5.3.1 // indirect
 	github.com/google/gofuzz v1.2.0 // indirect
 	github.com/google/shlex v0.0.0-20191202100458-e7afc7fbc510 // indirect
-	github.com/hamba/avro/v2 v2.29.0 // indirect
+	github.com/iskorotkov/avro/v2 v2.34.0 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect
 	github.com/klauspost/compress v1.21.1 // indirect
 	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
