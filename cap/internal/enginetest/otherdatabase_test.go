@@ -35,11 +35,6 @@ func onCountedQueue(t *testing.T, count func(context.Context) (int, error), subs
 
 func oneConsumer(context.Context) (int, error) { return 1, nil }
 
-// unwrapping stands for a wrapper of the application, such as one that traces.
-type unwrapping struct{ transport.Transport }
-
-func (u unwrapping) Unwrap() transport.Transport { return u.Transport }
-
 func TestGroupThatRunsOnOtherTablesIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(t *testing.T, r *testrig.Rig) *testrig.Rig{
@@ -50,7 +45,7 @@ func TestGroupThatRunsOnOtherTablesIsRefused(t *testing.T) {
 		},
 		"behind a wrapper": func(t *testing.T, r *testrig.Rig) *testrig.Rig {
 			t.Helper()
-			return r.Again(t, cap.Options{Transport: unwrapping{r.Options().Transport}}, on("a"))
+			return r.Again(t, cap.Options{Transport: unwrappingTransport{r.Options().Transport}}, on("a"))
 		},
 		"the tables have had the group in another version": func(t *testing.T, r *testrig.Rig) *testrig.Rig {
 			t.Helper()

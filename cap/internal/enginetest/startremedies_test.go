@@ -80,6 +80,7 @@ func TestRefusalGivesTheCommandThatEndsIt(t *testing.T) {
 		"a name in words":  {release{on("a", name("Ann's mail"))}, release{on("a")}, "Ann's mail", `'Ann'\''s mail'`},
 		"merged":           {release{on("a.b"), on("a.c")}, release{on("a.*", name("a.b"))}, "a.c", "a.c"},
 		"another order":    {release{on("a", inOrder("x"))}, release{on("a", inOrder("y"))}, "x", "x"},
+		"in a kept order":  {release{on("a", inOrder("x")), on("b", inOrder("x"))}, release{on("a", inOrder("x")), on("b", name("new"))}, "b", "b"},
 		"in another group": {release{on("a"), on("b")}, release{on("a", subscribe.Group("own")), on("b")}, "a", "a"},
 	} {
 		t.Run(title, func(t *testing.T) {
