@@ -69,6 +69,9 @@ func (o *Order) requestAgain(p *queuePoll, err error) {
 			next, again = a.again(now, 0, a.maxWait)
 		case f.what == foreign:
 			next, again = a.again(now, foreignFirst, foreignLast)
+		case f.what == behindSibling:
+			o.passToSiblings(p.lane.Group, f.next, *a)
+			again = false
 		case f.what == notYet:
 			next.at = f.at
 			next.next = false

@@ -20,6 +20,8 @@ type keyRun struct {
 	// alone is how many more rows of the key start without a run. After a crash, any row of
 	// the run that was in flight may be its cause.
 	alone int
+	// siblings may have the next row. Their requests do not wait behind those of this queue.
+	siblings []string
 }
 
 // depths counts the rows of each key's next run in a deep poll, and remembers their mean, so that the next

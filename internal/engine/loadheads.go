@@ -31,3 +31,10 @@ func (lease *Lease) LoadHeads(ctx context.Context, queries []storage.HeadQuery, 
 	}
 	return heads, nil, nil
 }
+
+// KeyHeads is storage.Inspector.KeyHeads in the version of the lease.
+func (lease *Lease) KeyHeads(ctx context.Context, q storage.KeyHeadQuery) ([]storage.KeyHead, error) {
+	defer lease.watchdog.Enter(ctx, "reading the keys of sibling subscriptions")()
+	q.Version = lease.Version()
+	return lease.renewer.store.KeyHeads(ctx, q)
+}

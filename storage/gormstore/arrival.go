@@ -19,7 +19,7 @@ type dueTimes struct {
 }
 
 // sortForInsert sorts by the unique key, so that concurrent inserts do not deadlock. Records with an ordering
-// key keep the order of their queue. With a single writer, all keep their order, which seq then carries.
+// key keep the order of their group. With a single writer, all keep their order, which seq then carries.
 func (s *Store) sortForInsert(ctx context.Context, tx dialect.Conn, recs []*storage.Record) (sorted []*storage.Record, due dueTimes, err error) {
 	if _, concurrent := s.d.(dialect.ConcurrentWriter); !concurrent || len(recs) == 1 {
 		return recs, due, nil
@@ -33,7 +33,7 @@ func (s *Store) sortForInsert(ctx context.Context, tx dialect.Conn, recs []*stor
 	}
 	sorted = slices.Clone(recs)
 	slices.SortStableFunc(sorted, func(a, b *storage.Record) int {
-		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Subscriber, b.Subscriber), orderOfKeys(a, b))
+		return cmp.Or(cmp.Compare(a.Group, b.Group), orderOfKeys(a, b))
 	})
 	return sorted, due, err
 }
@@ -50,7 +50,7 @@ func (s *Store) shareStartTime(ctx context.Context, tx dialect.Conn, due *dueTim
 func orderOfKeys(a, b *storage.Record) int {
 	switch {
 	case a.Key == "" && b.Key == "":
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.MessageID, b.MessageID))
+		return cmp.Or(cmp.Compare(a.Subscriber, b.Subscriber), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.MessageID, b.MessageID))
 	case a.Key == "":
 		return -1
 	case b.Key == "":

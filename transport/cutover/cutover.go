@@ -90,8 +90,8 @@ func (t *Transport) Traits() transport.Traits {
 		Partitioned: a.Partitioned && (b.Partitioned || b.SingleActive) || b.Partitioned && a.SingleActive,
 		Wildcards:   a.Wildcards && b.Wildcards, Competing: a.Competing && b.Competing,
 		OrderPerTopic: a.OrderPerTopic || b.OrderPerTopic, HoldsUp: a.HoldsUp || b.HoldsUp, NoQueue: a.NoQueue || b.NoQueue,
-		NeedsReceiver: a.NeedsReceiver || b.NeedsReceiver,
-		InFlight:      limit(a.InFlight, b.InFlight), MaxTopic: limit(a.MaxTopic, b.MaxTopic), MaxMessage: limit(a.MaxMessage, b.MaxMessage),
+		NeedsReceiver: a.NeedsReceiver || b.NeedsReceiver, QueuePerTopic: a.QueuePerTopic || b.QueuePerTopic,
+		InFlight: limit(a.InFlight, b.InFlight), MaxTopic: limit(a.MaxTopic, b.MaxTopic), MaxMessage: limit(a.MaxMessage, b.MaxMessage),
 	}
 }
 

@@ -151,6 +151,7 @@ func (t *Transport) Traits() transport.Traits {
 		MaxTopic:     transport.MaxTopicBytes,
 		MaxMessage:   t.cfg.MaxMessageBytes,
 
+		QueuePerTopic: t.cfg.WatermillQueues,
 		PipelinesKeys: t.cfg.UnlimitedQuorumQueues,
 		NeedsReceiver: !t.cfg.declaresLastingQueues(),
 	}

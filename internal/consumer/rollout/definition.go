@@ -25,6 +25,8 @@ type definition struct {
 	lost []lackingHandler
 	// arriving has the subscriptions whose earlier rows have yet to move.
 	arriving map[string]bool
+	// awaiting has this instance's subscriptions that are arriving, or whose sibling is.
+	awaiting map[string]bool
 	// differs is true if this instance has a topic in a subscription that lacks it here.
 	differs bool
 	// hasMoves is true if a handler has been in more than one subscription.
@@ -58,7 +60,7 @@ func (g *Group) defined() *definition {
 }
 
 func (g *Group) compare(stored *groupdef.Group) *definition {
-	d := &definition{Group: stored, since: time.Now(), arriving: map[string]bool{}}
+	d := &definition{Group: stored, since: time.Now(), arriving: map[string]bool{}, awaiting: map[string]bool{}}
 	for i := range stored.Subscriptions {
 		s := &stored.Subscriptions[i]
 		own := g.ro.queues[queueKey{g.name, s.Name}]
@@ -81,6 +83,7 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 	}
 	d.lost = slices.DeleteFunc(d.lost, func(h lackingHandler) bool { return time.Now().After(h.until) })
 	for _, rt := range g.routes {
+		d.awaiting[rt.Name] = d.arriving[rt.Name] || slices.ContainsFunc(rt.Siblings.Of(rt.Name), func(name string) bool { return d.arriving[name] })
 		s := stored.Subscription(rt.Name)
 		d.differs = d.differs || s == nil || slices.ContainsFunc(rt.Topics(), func(topic string) bool { return !slices.Contains(s.Topics(), topic) })
 	}

@@ -93,14 +93,15 @@ func (d *definition) lostAt(rec *storage.Record) (at time.Time, found bool) {
 	return at, false
 }
 
-// AwaitsRows reports whether a subscription starts no row with a key, because earlier ones have yet to move there.
-func (g *Group) AwaitsRows(subscriber string) bool { return g.defined().arriving[subscriber] }
+// AwaitsRows reports whether a subscription starts no row with a key, because earlier ones have yet to move there
+// or to a sibling.
+func (g *Group) AwaitsRows(subscriber string) bool { return g.defined().awaiting[subscriber] }
 
 // IsHead reports whether a row that a poll has found is still known to be the first of its key. It is not if the
 // definition has changed since, because earlier rows may have moved in front of it.
 func (g *Group) IsHead(r *engine.Row) bool {
 	d := g.defined()
-	return !d.arriving[r.Subscriber] && !r.QueuedAt().Before(d.since)
+	return !d.awaiting[r.Subscriber] && !r.QueuedAt().Before(d.since)
 }
 
 // IsBehindOtherKeys reports whether a row of a shared order must wait for those with another kind of key. A row that

@@ -23,8 +23,9 @@ func (g *Group) BeforeInsert(ctx context.Context, lease *engine.Lease, recs []*s
 		return err
 	}
 	g.sendHome(recs, g.keysOfRow)
+	d := g.defined()
 	for _, rec := range recs {
-		if g.AwaitsRows(rec.Subscriber) && rec.Key != "" && len(g.defined().Subscription(rec.Subscriber).Gathering) > 0 {
+		if d.arriving[rec.Subscriber] && rec.Key != "" && len(d.Subscription(rec.Subscriber).Gathering) > 0 {
 			return errCopying
 		}
 	}

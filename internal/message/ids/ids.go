@@ -31,6 +31,17 @@ func Derived(parts ...string) [16]byte {
 	return id
 }
 
+// Resent returns an id for the inbox row of a message that an operator has sent again. It is New with the version 4,
+// so that a poll can tell such a row without reading its headers. It is a stored format.
+func Resent() [16]byte {
+	id := New()
+	id[6] = id[6]&0x0f | 0x40
+	return id
+}
+
+// IsResent reports whether the id of an inbox row comes from Resent.
+func IsResent(id [16]byte) bool { return id[6]>>4 == 4 }
+
 // Number returns a positive random number of 62 bits.
 func Number() int64 {
 	var b [8]byte

@@ -2,8 +2,8 @@ package wire
 
 import "strings"
 
-// HeaderReplayFor restricts a replayed message to one group. Its value is the message's id, a space
-// and the group. The id keeps it from applying to a message that has copied the headers.
+// HeaderReplayFor marks a message that an operator has sent again. Its value is the message's id. A space and a group
+// follow if it is only for that one. The id keeps it from applying to a message that has copied the headers.
 const HeaderReplayFor = "cap-replay-for"
 
 // ReplayFor returns the value of HeaderReplayFor.
@@ -13,4 +13,10 @@ func ReplayFor(id, group string) string { return id + " " + group }
 func ExcludesGroup(id string, headers map[string]string, group string) bool {
 	value, ok := headers[HeaderReplayFor]
 	return ok && strings.HasPrefix(value, id+" ") && value != ReplayFor(id, group)
+}
+
+// IsResent reports whether an operator has sent a message again.
+func IsResent(id string, headers map[string]string) bool {
+	value, ok := headers[HeaderReplayFor]
+	return ok && (value == id || strings.HasPrefix(value, id+" "))
 }

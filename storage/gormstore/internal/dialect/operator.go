@@ -52,6 +52,8 @@ type Builder interface {
 	// that select the index.
 	From(ix Index) string
 	IndexScan(ix Index, in Ranges) (where, order string)
+	// IndexedKey is the column in which the index ByKey has the ordering key.
+	IndexedKey() string
 	// FirstRows limits a SELECT that ends with the order of IndexScan.
 	FirstRows(ordered string, n int) string
 	Query(text string) Query

@@ -148,11 +148,11 @@ func (q Query) VersionRows(ctx context.Context, db Querier) ([]storage.VersionRo
 	return list, err
 }
 
-// Head adds the row's position to storage.Head.
+// Head adds the row's due time to storage.Head.
 type Head struct {
 	storage.Head
 
-	Seq, Due int64
+	Due int64
 }
 
 // ReadHeads reads a result with ScanHead.

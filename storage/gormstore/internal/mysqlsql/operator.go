@@ -225,3 +225,5 @@ func (w *builder) InsertIfAbsent(into string) string { return "INSERT IGNORE " +
 func (w *builder) MetadataUpsert() string {
 	return " ON DUPLICATE KEY UPDATE content = VALUES(content), expires_at = VALUES(expires_at)"
 }
+
+func (w *builder) IndexedKey() string { return "open_key" }

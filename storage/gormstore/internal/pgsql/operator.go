@@ -135,3 +135,5 @@ func (w *builder) MetadataUpsert() string { return dialect.MetadataUpsert }
 func (w *builder) InsertIfAbsent(into string) string {
 	return `INSERT ` + into + ` ON CONFLICT DO NOTHING`
 }
+
+func (w *builder) IndexedKey() string { return `ordering_key` }
