@@ -29,13 +29,14 @@ func largeProgram(o options) program {
 func (s *site) numberedGroup(i int) string { return s.group() + "_" + strconv.Itoa(i) }
 
 // subscriptionsOf returns the subscriptions of a program and their topics. Their handlers count in t.
-func (s *service) subscriptionsOf(p program, t *tally) (subs []subscribe.Subscription, topics []string) {
+func (s *service) subscriptionsOf(p program, t *tally, options ...subscribe.Option) (subs []subscribe.Subscription, topics []string) {
 	for i := range p.groups {
 		s.removeQueue(s.numberedGroup(i)+".v1", s.name)
 	}
 	for i := range p.subscriptions {
 		topics = append(topics, "topic."+strconv.Itoa(i))
-		subs = append(subs, subscribe.To(topics[i], sleeping(0, t), subscribe.Group(s.numberedGroup(i%p.groups))))
+		own := append([]subscribe.Option{subscribe.Group(s.numberedGroup(i % p.groups))}, options...)
+		subs = append(subs, subscribe.To(topics[i], sleeping(0, t), own...))
 	}
 	return subs, topics
 }
