@@ -33,7 +33,10 @@
 //
 // A subscription handles a publisher's messages with the same key one after another, in the order of publishing.
 // Other messages run in parallel. The publisher sets the key with [github.com/capbus/gocap/cap.WithKey].
+// The order extends to its siblings: the program's other subscriptions in its group that have no option for their
+// order, and no topic in common with it. For that, the transport must keep an order across topics.
 //
+//   - [Ordered] gives a subscription an order of its own, so that it neither waits for others nor delays them.
 //   - [OrderedWith] gives one order to all subscriptions that pass the same name.
 //   - [Sequential] runs one message at a time, so it needs no keys.
 //   - [Unordered] runs messages in parallel even if they have the same key.
