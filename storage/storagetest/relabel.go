@@ -139,7 +139,9 @@ func relabelKeys(e *env) {
 
 func relabelOthers(e *env) {
 	m, other := e.join(storage.Inbox), e.join(storage.Inbox)
-	foreign, unowned, failed := e.accepted(other), e.acceptShared(m, 1, "")[0], e.accepted(m)
+	foreign := e.accepted(other)
+	unowned := e.acceptShared(m, 1, "")[0]
+	failed := e.accepted(m)
 	e.mustSettle(m, storage.Outcome{ID: failed.ID, Kind: storage.Fail, Attempt: 1, After: time.Hour, Error: "refused", Callback: true})
 	e.must(m.Relabel(e.op(), labelsOf("new", "k", foreign, unowned, failed, e.delivery("g", "s"))...), "relabel")
 	e.must(m.Relabel(e.op()), "relabel nothing")

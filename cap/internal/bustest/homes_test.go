@@ -118,7 +118,7 @@ func TestMessageThatACutOffPodStoresLateIsNotRepeated(t *testing.T) {
 							}
 							cutOff.Store(true)
 							sent := *recs[0]
-							lateInsert.Store(new(func() { _, _ = m.Accept(s.Context(), &sent) }))
+							lateInsert.Store(new(func() { _, _ = m.Accept(context.WithoutCancel(ctx), &sent) }))
 							return nil, errNetwork
 						},
 					}
