@@ -67,6 +67,7 @@ func (h *history) add(key string, o storage.Outcome) storage.ID {
 func (h *history) report(in operator.Instance) {
 	h.Helper()
 	in.Version = cmp.Or(in.Version, "v1")
+	in.SucceedMessageExpiredAfter = cmp.Or(in.SucceedMessageExpiredAfter, 24*time.Hour) // every instance reports it
 	must(h.T, metadata.Open[operator.Instance](h.store, metadata.Instances).Put(h.Context(), "one", in, 0))
 }
 
