@@ -95,7 +95,8 @@ func TestInstancesStartAtOnceOnNewTables(t *testing.T) {
 			if counted.Swap(true) {
 				return 0, nil
 			}
-			beside(t, r, on("a")).Started(t) // it overtakes the first instance, which has read the empty tables
+			// It overtakes the first instance, which has read the empty tables.
+			beside(t, r, on("a")).Started(t) //nolint:contextcheck // another process
 			return 1, nil
 		})
 		began := time.Now()

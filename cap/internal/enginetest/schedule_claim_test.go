@@ -44,7 +44,7 @@ func TestOneOfTwoServicesThatStartAtOnceGetsAScheduleName(t *testing.T) {
 		var overtaken atomic.Bool
 		opts.Storage = faultstore.Wrap(r.Store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
 			if c.Method == "DeleteEntry" && !overtaken.Swap(true) { // Start has checked the name, but not yet taken it
-				r.Again(t, hourlyOf("billing", "b")).Started(t)
+				r.Again(t, hourlyOf("billing", "b")).Started(t) //nolint:contextcheck // another process
 			}
 			return nil
 		}})
