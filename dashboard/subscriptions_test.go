@@ -57,3 +57,26 @@ func TestSubscriptionWithoutAnInstanceIsShownAndRemoved(t *testing.T) {
 		s.get(s.find(s.get("audit", "remove-subscription"), "change?"), "Subscription removed", "order.*", `id="count">2<`)
 	})
 }
+
+func TestSiblingsAreNamedInAPauseAndInTheBlockedKeys(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		snooze := func(context.Context, order) error { return subscribe.Snooze(time.Hour) }
+		opts := s.bus.Options()
+		opts.Registry = &subscribe.Registry{}
+		opts.Subscriptions = append(slices.Clip(opts.Subscriptions),
+			subscribe.To("parcel.packed", snooze, subscribe.Group("post")), subscribe.To("parcel.sent", snooze, subscribe.Group("post")))
+		worker, err := cap.New(opts)
+		must(s.T, err)
+		must(s.T, worker.Start(s.Context()))
+		defer func() { must(s.T, worker.Stop(s.Context())) }()
+		for _, topic := range []string{"parcel.packed", "parcel.sent"} {
+			must(s.T, worker.Publish(s.Context(), cap.NoTx, topic, order{}, cap.WithKey("parcel-7")))
+		}
+		time.Sleep(10 * time.Minute)
+		s.get("confirm?action=pause-subscription&group=post&subscriber=parcel.packed", "an earlier message with its key: parcel.sent")
+		overview := s.get("", "parcel-7", ">parcel.packed</a>")
+		s.get(s.find(overview, "messages?box=received&amp;group=post&amp;key=parcel-7&amp;order=oldest&amp;state="), ">parcel.sent<")
+		s.wantAbsent("", "have been due")
+	})
+}

@@ -15,8 +15,10 @@ const MaxBlockedKeys = 10
 type BlockedKey struct {
 	// Blocker is the first message of the key, without content.
 	Blocker *Message `json:"blocker"`
-	// Waiting counts the messages behind it.
+	// Waiting counts the messages behind it, also in the siblings of its subscription.
 	Waiting Amount `json:"waiting"`
+	// InSiblings means that some of those are in the siblings.
+	InSiblings bool `json:"in_siblings,omitempty"`
 	// Reason is WaitRetry, WaitHeld, WaitBrokerBusy, or WaitDelay for a planned wait such as a snooze.
 	Reason WaitKind `json:"reason"`
 }
@@ -37,9 +39,16 @@ func (o *Operator) BlockedKeys(ctx context.Context) (all BlockedKeys, _ error) {
 			return BlockedKeys{}, fmt.Errorf("operator: blocked keys: %w", err)
 		}
 	}
-	slices.SortStableFunc(all.Keys, func(a, b BlockedKey) int { return a.Blocker.AddedAt.Compare(b.Blocker.AddedAt) })
-	all.Keys = all.Keys[:min(len(all.Keys), MaxBlockedKeys)]
+	if err := o.addBlockedSiblings(ctx, &all); err != nil {
+		return BlockedKeys{}, fmt.Errorf("operator: blocked keys: %w", err)
+	}
+	all.keepOldest()
 	return all, nil
+}
+
+func (b *BlockedKeys) keepOldest() {
+	slices.SortStableFunc(b.Keys, func(x, y BlockedKey) int { return x.Blocker.AddedAt.Compare(y.Blocker.AddedAt) })
+	b.Keys = b.Keys[:min(len(b.Keys), MaxBlockedKeys)]
 }
 
 func (o *Operator) addBlockedKeys(ctx context.Context, box Box, all *BlockedKeys) error {

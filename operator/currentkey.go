@@ -13,13 +13,14 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// A row blocks only the rows with the same stored key, version and subscriber. If its subscription has had another
-// order since it failed, it needs the key that its message would get now; see package internal/consumer/orderkey.
+// A row blocks only the rows with the same stored key and version, under its subscriber and in the siblings. If its
+// subscription has had another order since it failed, it needs the key that its message would get now; see package
+// internal/consumer/orderkey. A row under a former subscriber keeps its seq when it moves, but blocks nothing until then.
 
 // Why later rows would not wait for a retried one.
 const (
 	inOtherVersion = "instances of another version get the later messages with its key, which would not wait for it"
-	inSharedOrder  = "its handler has joined a shared order, in which it would run after the later messages with its key"
+	inSharedOrder  = "its handler has joined a shared order, whose later messages with its key might not wait for it"
 	inChangedOrder = "the order of its subscription has changed, so later messages with its key might not wait for it"
 )
 

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/lasterror"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
@@ -24,9 +25,11 @@ type keyQueue struct{ version, subscriber, key string }
 func keyQueueOf(row *storage.Row) keyQueue { return keyQueue{row.Version, row.Subscriber, row.Key} }
 
 // overtakerSearch reads the rows of a group that follow some failed ones. It covers the whole group, because
-// a subscription may have had another name meanwhile, and compares keys without their scope, which changes with its order.
+// a subscription may have siblings, or have had another name meanwhile. It compares keys without their scope, which
+// changes with the order.
 type overtakerSearch struct {
 	releases   releases
+	siblings   *retrySiblings
 	stopped    standstill
 	reserved   bool // the failed rows are, so the result must last
 	checkpoint func()
@@ -40,7 +43,7 @@ type overtakerSearch struct {
 
 func (k *orderCheck) newSearch(group string, failed []*candidate, stopped standstill) *overtakerSearch {
 	s := &overtakerSearch{
-		releases: k.releases[group], stopped: stopped, reserved: k.reserved, checkpoint: k.checkpoint,
+		releases: k.releases[group], siblings: k.siblings[group], stopped: stopped, reserved: k.reserved, checkpoint: k.checkpoint,
 		open: map[string][]*candidate{}, waits: map[keyQueue]bool{}, refusals: k.refusals,
 	}
 	for _, c := range failed {
@@ -153,13 +156,14 @@ func (s *overtakerSearch) examinePage(rows []*storage.Row) {
 // lastOfEachKind drops the rows that overtake nothing but what a later one does. That keeps the work for a busy key linear.
 func lastOfEachKind(rows []*storage.Row) (last []*storage.Row) {
 	type kind struct {
-		queue keyQueue
-		topic string
-		owned bool
+		queue  keyQueue
+		topic  string
+		owned  bool
+		resent bool
 	}
 	seen := map[kind]bool{}
 	for _, row := range slices.Backward(rows) {
-		if k := (kind{keyQueueOf(row), row.Topic, row.Owner != 0}); !seen[k] {
+		if k := (kind{keyQueueOf(row), row.Topic, row.Owner != 0, ids.IsResent(row.ID)}); !seen[k] {
 			seen[k] = true
 			last = append(last, row)
 		}
@@ -167,12 +171,12 @@ func lastOfEachKind(rows []*storage.Row) (last []*storage.Row) {
 	return last
 }
 
-// precedes reports whether a row is a later one of the candidate's handler, or may be.
+// precedes reports whether a row is a later one of the candidate's handler or of a sibling, or may be.
 func (s *overtakerSearch) precedes(c *candidate, row *storage.Row) bool {
 	if c.Position.Seq >= row.Position.Seq {
 		return false
 	}
-	return c.Subscriber == row.Subscriber || c.MessageID != row.MessageID && !s.releases.haveBoth(c.Row, row)
+	return c.Subscriber == row.Subscriber || s.siblings.orders(c, row) || c.MessageID != row.MessageID && !s.releases.haveBoth(c.Row, row)
 }
 
 func (s *overtakerSearch) examineSucceeded(row *storage.Row) {
@@ -189,7 +193,7 @@ func (s *overtakerSearch) examineUnfinished(row *storage.Row) {
 	key, _ := wire.ComparableKey(row.Key)
 	queue := keyQueueOf(row)
 	s.refuse(key, &overtakenError{"a later message with its key is unfinished in another order, and would not wait for it", row}, func(c *candidate) bool {
-		return queue != keyQueue{c.Version, c.Subscriber, c.key} && s.precedes(c, row)
+		return queue != keyQueue{c.Version, c.Subscriber, c.key} && s.precedes(c, row) && !s.siblings.holdsBack(c, row)
 	})
 	if !s.waits[queue] && !s.stopped.covers(row) {
 		s.refuse(key, &overtakenError{"a later message with its key is due or running", row}, func(c *candidate) bool { return s.precedes(c, row) })

@@ -35,6 +35,10 @@ func (c *change) round(ctx context.Context, f Filter, b Bulk, after int64) (next
 	if err := r.check.forecast(ctx); err != nil {
 		return 0, err
 	}
+	if c.anyOrder {
+		c.overtaken = r.check.refusals
+		r.check.refusals = nil
+	}
 	for i, page := range r.pages {
 		if i > 0 && c.scanTime <= 0 { // an interactive count that stopped here would have to repeat the search
 			reportAt(next)
@@ -70,7 +74,7 @@ func (c *change) listRound(ctx context.Context, f Filter, b Bulk, after int64) (
 			l.Next = 0
 		}
 		r.pages = append(r.pages, l)
-		if c.keepsOrder() {
+		if c.keepsOrder() || c.marksOvertaken(f.Box) && !b.DryRun {
 			if err := r.check.add(ctx, l.Rows); err != nil {
 				return nil, err
 			}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -45,6 +46,27 @@ func TestOneSubscriptionIsPausedAndResumed(t *testing.T) {
 			s.waitExactly(&handled, "charged", "mailed")
 			s.run(cli.ExitNotFound, "resume g --subscriber mail")
 			s.run(0, "audit mail").has("pause-subscription", "resume-subscription", "bounces")
+		})
+	}
+}
+
+func TestSiblingsAreNeitherOverdueNorUnexplained(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"sqlite", "postgres", "mariadb", "mongodb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			snooze := func(context.Context, string) error { return subscribe.Snooze(time.Hour) }
+			s := startService(t, kind, newQueue(), harness.Subscribe("placed", snooze), harness.Subscribe("cancelled", snooze))
+			s.publish("placed", "1", cap.WithKey("k"))
+			s.publish("cancelled", "2", cap.WithKey("k"))
+			s.waitFor("keys", "k g placed 1")
+			time.Sleep(1100 * time.Millisecond) // a shorter wait is not checked for a sibling
+			if g := decode[operator.Stats](s.run(0, "stats --json")).Groups[0]; g.Overdue != 0 {
+				t.Errorf("the group is %+v", g)
+			}
+			waiting := decode[[]operator.Message](s.run(0, "list --subscriber cancelled --json"))[0]
+			s.run(0, "show "+waiting.ID).has("has not finished in subscription placed")
+			s.run(0, "pause g --subscriber placed --reason outage").has("an earlier message with its key: cancelled")
 		})
 	}
 }

@@ -116,7 +116,11 @@ func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy st
 		return "It is delayed or postponed until " + formatTime(r.Until), ""
 	case operator.WaitKey:
 		b := r.Blocker
-		return fmt.Sprintf("An earlier message with its key has not finished: %s %s is %s", b.Topic, b.MessageID, cmp.Or(stateNote(b), b.State.String())), "show " + b.ID
+		where := ""
+		if b.Subscriber != m.Subscriber {
+			where = " in subscription " + b.Subscriber
+		}
+		return fmt.Sprintf("An earlier message with its key has not finished%s: %s %s is %s", where, b.Topic, b.MessageID, cmp.Or(stateNote(b), b.State.String())), "show " + b.ID
 	case operator.WaitGroupPaused:
 		return "Its group is paused " + describePause(r.Pause), "resume " + shellQuote(m.Group)
 	case operator.WaitSubscriptionPaused:

@@ -506,3 +506,25 @@ func TestGivingUpAlsoCancelsTheEarlierPublications(t *testing.T) {
 		j.Is(t, "first", "third")
 	})
 }
+
+func TestNewPublicationStaysFailedBehindALaterMessageOfASibling(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("t", refusingBad(j)), subscribe.To("u", refusingBad(j)))
+		first := requestAgain(t, r, "bad", cap.WithKey("k"))
+
+		// These two arrive in one batch, whose insert stores only the second.
+		testrig.MustDo(t, r.Stop(t.Context()))
+		newest := laterCopy(first, "newest")
+		newest.ID = cap.NewID()
+		newest.Topic = "u"
+		newest.Headers[transport.HeaderID] = newest.ID
+		newest.Headers[transport.HeaderTopic] = newest.Topic
+		r.Queue.Inject(laterCopy(first, "overtaken"))
+		r.Queue.Inject(newest)
+		testrig.MustDo(t, r.Start(t.Context()))
+		testrig.Elapse(time.Minute)
+		j.Is(t, "bad", "newest")
+	})
+}

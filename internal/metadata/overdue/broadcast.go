@@ -9,16 +9,6 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// report is the part of operator.Instance that says which subscriptions an instance has.
-type report struct {
-	Version       string   `json:"version"`
-	AlsoVersions  []string `json:"also_versions"`
-	Subscriptions []struct {
-		Group string `json:"group"`
-		Name  string `json:"name"`
-	} `json:"subscriptions"`
-}
-
 // DroppedBroadcasts returns the defined subscriptions with subscribe.Broadcast that no instance has.
 // Their messages are meant for running instances, so nobody waits for them.
 func DroppedBroadcasts(ctx context.Context, store storage.Storage, version string) (dropped []Subscription, _ error) {
@@ -42,7 +32,7 @@ func DroppedBroadcasts(ctx context.Context, store storage.Storage, version strin
 	}
 	running := map[Subscription]bool{}
 	for _, in := range reports {
-		if in.Version == version || slices.Contains(in.AlsoVersions, version) {
+		if in.serves(version) {
 			for _, s := range in.Subscriptions {
 				running[Subscription{s.Group, s.Name}] = true
 			}
