@@ -257,7 +257,7 @@ func TestOnlyTheSubscriptionThatGetsTheRowsWaits(t *testing.T) {
 	t.Parallel()
 	inBothOrders(t, func(s *service, before, after []subscribe.Option) {
 		var moved, unrelated journal
-		other := subscribe.To("other", unrelated.handle)
+		other := subscribe.To("other", unrelated.handle, subscribe.Ordered()) // a sibling would wait too
 		old := s.start(nil, other, subscribe.To("a", moved.handle, before...))
 		s.start(nil, other, subscribe.To("a", moved.handle, after...))
 		s.must(old.Stop(s.Context()))
