@@ -30,8 +30,9 @@ func TestRabbitRemovalKeepsTheRouteOfAnotherSubscription(t *testing.T) {
 			}}}
 			var seen harness.Journal
 			harness.Stop(t, r.start(t, subscribe.To(kept, seen.Handle), subscribe.To(dropped, seen.Handle)))
-			bus := r.start(t, subscribe.To(kept, seen.Handle))
-			r.remove(t, bus, dropped)
+			r.start(t, subscribe.To(kept, seen.Handle))
+			r.remove(t, dropped)
+			r.awaitUnbinding(t)
 
 			rabbit.WithChannel(t, func(ch *amqp091.Channel) {
 				harness.Must(t, ch.Confirm(false))
