@@ -38,7 +38,7 @@ func TestSubscriptionWithoutAnInstanceIsRemoved(t *testing.T) {
 				t.Errorf("absent are %+v", absent)
 			}
 			s.run(0, "audit mail").has("remove-subscription")
-			s.run(cli.ExitProblems, "retry --received --subscriber mail --yes").has("its subscription was removed")
+			s.run(cli.ExitProblems, "retry --all --yes").has("its subscription was removed")
 		})
 	}
 }
