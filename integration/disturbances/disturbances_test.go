@@ -38,6 +38,7 @@ func scenarios() map[string]scenario {
 	return map[string]scenario{
 		"no order":       {noOrder, []string{`message 1 of topic "price" (handler "price", group "test") is handled after`, "leave out subscribe.Unordered."}},
 		"separate order": {separateOrders, []string{`topic "created"`, "subscribe.OrderedWith"}},
+		"siblings":       {siblings, []string{`topic "created"`, "leave out subscribe.Ordered"}},
 		"external call":  {externalCall, []string{`runs twice for message 1 of topic "pay"`, "idempotency key"}},
 		"publish":        {publishInBatch, []string{"runs twice", "cap.NoTx"}},
 		"write":          {write, []string{"runs twice", "ContextDB"}},
@@ -143,6 +144,11 @@ func noOrder(t *testing.T, correct bool) {
 func separateOrders(t *testing.T, correct bool) {
 	t.Helper()
 	lastWins(t, "created", "deleted", either(correct, subscribe.OrderedWith("product"), subscribe.Ordered()))
+}
+
+func siblings(t *testing.T, correct bool) {
+	t.Helper()
+	lastWins(t, "created", "deleted", either(correct, subscribe.Concurrency(1), subscribe.Ordered()))
 }
 
 func externalCall(t *testing.T, correct bool) {
