@@ -225,8 +225,9 @@ func TestWarningsOfAnOrderThatDoesNotHold(t *testing.T) {
 	}{
 		{keyless, "", nil, j.products(subscribe.Ordered())},
 		{keyless, "", nil, j.products(order)},
-		{separate, "k", nil, j.products(subscribe.Ordered())},
-		{separate, "k", nil, []subscribe.Subscription{j.products(order)[0], j.products(subscribe.Ordered())[1]}},
+		{separate, "k", nil, j.products()},
+		{"", "k", nil, j.products(subscribe.Ordered())},
+		{"", "k", nil, []subscribe.Subscription{j.products(order)[0], j.products(subscribe.Ordered())[1]}},
 		{topics, "k", onPartitions, j.products(order)},
 		{groups, "k", nil, []subscribe.Subscription{j.products(order)[0], j.products(order, subscribe.Group("other"))[1]}},
 		{"", "k", nil, append(j.products(order), subscribe.To("#", j.handle, subscribe.Ordered()))},
