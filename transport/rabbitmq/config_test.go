@@ -88,3 +88,13 @@ func TestNoSecretGetsOut(t *testing.T) {
 		t.Errorf("the password is in the log: %s", log.String())
 	}
 }
+
+// Subscriptions have no siblings on a transport with that trait.
+func TestOnlyWatermillQueuesHaveAQueuePerTopic(t *testing.T) {
+	t.Parallel()
+	for _, watermill := range []bool{false, true} {
+		if got := rabbitmq.New(rabbitmq.Config{WatermillQueues: watermill}).Traits().QueuePerTopic; got != watermill {
+			t.Errorf("with WatermillQueues %t, QueuePerTopic is %t", watermill, got)
+		}
+	}
+}

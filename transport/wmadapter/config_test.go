@@ -62,3 +62,11 @@ func TestNamesAreDifferentAndPlain(t *testing.T) {
 		}
 	}
 }
+
+// Subscriptions are siblings only on a transport with one of these traits.
+func TestNoOrderAcrossTopicsIsClaimed(t *testing.T) {
+	t.Parallel()
+	if traits := over(new(foreign), func(*wmadapter.Config) {}).Traits(); traits.SingleActive || traits.Partitioned {
+		t.Errorf("the traits are %+v", traits)
+	}
+}
