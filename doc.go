@@ -62,9 +62,9 @@
 //		}
 //	}
 //
-// Messages that you publish with the same cap.WithKey are handled one after another, and others in parallel.
-// [github.com/capbus/gocap/subscribe.OrderedWith] gives several handlers one order. Test your handlers
-// under repeats and overtaking with [github.com/capbus/gocap/cap/captest.Disturb].
+// Messages that you publish with the same cap.WithKey are handled one after another, also across a service's
+// handlers, and others in parallel. Test your handlers under repeats and overtaking with
+// [github.com/capbus/gocap/cap/captest.Disturb].
 //
 // # Packages
 //

@@ -64,8 +64,8 @@
 // The store comes from [github.com/capbus/gocap/storage/postgres.Open], from its counterpart for another
 // database, or from [github.com/capbus/gocap/storage/gormstore.New] with your own *gorm.DB.
 //
-// A subscription handles a publisher's messages with the same key ([WithKey]) one after another, and others in
-// parallel. [subscribe.OrderedWith] gives several handlers one order. Package [subscribe] has the other options.
+// A service handles a publisher's messages with the same key ([WithKey]) one after another, also across its
+// handlers, and others in parallel. Package [subscribe] has the options for other orders.
 //
 // # Testing
 //

@@ -12,9 +12,8 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// Each group gets its own copy of every message and keeps tables of its own. Its two
-// handlers share an order, so a product's deletion waits until its creation is handled.
-// An order holds only within its group, so each group names its own.
+// Each group gets its own copy of every message and keeps tables of its own. A product's
+// messages have one key, so its deletion waits until the group has handled its creation.
 
 // Coupon is a row of group coupon. Nothing in the table keeps a product from
 // having two of them: that a message has its effect exactly once does.
@@ -30,8 +29,8 @@ type coupons struct{ db *gorm.DB }
 
 func subscribeCoupon(db *gorm.DB) {
 	c := coupons{db}
-	cap.Subscribe("product.created", c.issue, subscribe.Group("coupon"), subscribe.OrderedWith("product-coupons"))
-	cap.Subscribe("product.deleted", c.withdraw, subscribe.Group("coupon"), subscribe.OrderedWith("product-coupons"))
+	cap.Subscribe("product.created", c.issue, subscribe.Group("coupon"))
+	cap.Subscribe("product.deleted", c.withdraw, subscribe.Group("coupon"))
 }
 
 func (c coupons) issue(ctx context.Context, p ProductCreated) error {
@@ -57,8 +56,8 @@ type files struct{ db *gorm.DB }
 
 func subscribeFiles(db *gorm.DB) {
 	f := files{db}
-	cap.Subscribe("product.created", f.upload, subscribe.Group("files"), subscribe.OrderedWith("product-files"))
-	cap.Subscribe("product.deleted", f.remove, subscribe.Group("files"), subscribe.OrderedWith("product-files"))
+	cap.Subscribe("product.created", f.upload, subscribe.Group("files"))
+	cap.Subscribe("product.deleted", f.remove, subscribe.Group("files"))
 }
 
 // upload fails twice for each product, for you to see how it is tried again.

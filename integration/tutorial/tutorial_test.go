@@ -23,6 +23,7 @@ import (
 	"github.com/capbus/gocap/internal/testkit/examplelog"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
@@ -63,10 +64,6 @@ func replay(t *testing.T, kind string, changes *strings.Replacer) {
 	}
 
 	billing := harness.OpenStore(t, kind, s.billingDB, 2).DB()
-	farFuture := "'2150-01-01'"
-	if kind == "mariadb" { // its tables store times as microseconds
-		farFuture = "timestampdiff(MICROSECOND, '1970-01-01', '2150-01-01')"
-	}
 	for _, step := range stepsOf(page) {
 		logged := len(s.log.String())
 		var output string
@@ -77,8 +74,8 @@ func replay(t *testing.T, kind string, changes *strings.Replacer) {
 			s.waitForConsumer()
 			output = s.post(strings.TrimPrefix(step.command, "curl -X POST "))
 		case strings.HasPrefix(step.command, "bin/gocap "):
-			testwait.Eventually(t, "the failed message is held", func() bool { // an outcome is logged before it is stored
-				return len(harness.Strings(t, billing, "SELECT name FROM cap_received WHERE due_at > "+farFuture)) == 1
+			testwait.Eventually(t, "the message has failed permanently", func() bool { // an outcome is logged before it is stored
+				return len(harness.Strings(t, billing, "SELECT name FROM cap_received WHERE status = ? AND due_at IS NULL", int(storage.Failed))) == 1
 			})
 			fallthrough
 		default:
@@ -109,7 +106,7 @@ func TestTutorialsOwnTest(t *testing.T) {
 	for name, c := range map[string]struct{ page, want string }{
 		"as printed": {page, "ok  \tcommand-line-arguments"},
 		"plain pool": {strings.ReplaceAll(page, "ContextDB()", "DB()"), failure},
-		"two orders": {strings.ReplaceAll(page, `OrderedWith("orders")`, "Ordered()"), failure},
+		"no key":     {strings.ReplaceAll(page, `, cap.WithKey("2")`, ""), failure},
 	} {
 		dir := t.TempDir()
 		saveSources(t, c.page, dir)
