@@ -16,13 +16,14 @@ func (w *world) unfinishedPredecessor(ctx context.Context, e *entry) *delivery {
 		}
 		row := w.rowOf(ctx, before)
 		switch {
+		case e.call.process.release.without == before.sub: // A subscription that the program lacks is no sibling.
 		case row == nil:
 			return before
 		case row.Status == storage.Succeeded:
 			return nil
 		case row.Final: // An operator may have given it up before its turn.
 		case w.mayReplace(e.delivery, before): // It ends with the success of e; see checkLatestWins.
-		case e.sub.size > 1 && before.passedIn(e.call.process): // Their successes are stored together.
+		case e.sub == before.sub && e.sub.size > 1 && before.passedIn(e.call.process): // Their successes are stored together.
 			return nil
 		default:
 			return before
@@ -41,12 +42,15 @@ func (d *delivery) passedIn(p *process) bool {
 	return false
 }
 
-// checkOrder allows the exceptions of docs/ordering-reference.md: a message that an operator has requeued,
+// isExemptFromOrder reports the exceptions of docs/ordering-reference.md: a message that an operator has requeued,
 // and one that arrived while its subscription was missing.
+func (w *world) isExemptFromOrder(d *delivery) bool {
+	return len(d.requeues) > 0 || w.publications[d.msg.number].unmatched
+}
+
 func (w *world) checkOrder(d *delivery) {
-	exempt := func(d *delivery) bool { return len(d.requeues) > 0 || w.publications[d.msg.number].unmatched }
 	for _, e := range d.entries {
-		if e.overtook != nil && !exempt(d) && !exempt(e.overtook) {
+		if e.overtook != nil && !w.isExemptFromOrder(d) && !w.isExemptFromOrder(e.overtook) {
 			w.violateFor(d, inversion, "message %v had not finished before %v", e.overtook.msg, e.call)
 		}
 	}

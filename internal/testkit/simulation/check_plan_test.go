@@ -160,19 +160,29 @@ func (f *fleet) keepsKeys(first, second placedEffect) bool {
 	return !slices.ContainsFunc(replicas, func(r *replica) bool { return r.program[second.pattern].unordered })
 }
 
+// knownAsStopped returns when the other instances must have taken over the handlers that they have in another form.
+func (r *replica) knownAsStopped() time.Duration {
+	if r.killed.Load() { // Its report has to expire.
+		return r.stopped + time.Minute
+	}
+	return r.stopped + pauseSync + pollInterval
+}
+
 // mustPrecede reports whether the manual promises the order of two effects, whose messages came in that order.
 func (f *fleet) mustPrecede(first, second placedEffect) bool {
 	shared := second.name == planOrder
 	switch {
 	case first.key != second.key && (!shared || !f.sequential), !shared && !f.keepsKeys(first, second):
 		return false
+	case first.key == second.key && f.keptTogether(first, second):
+		return true
 	case first.name == second.name:
 		return f.keepsName(first.update, first.pattern, first.name) && f.keepsName(second.update, second.pattern, second.name)
 	}
 	// The first handler may have joined the order meanwhile.
 	joined := first.name == cmp.Or(second.receiver.program[first.pattern].name, first.pattern) && second.receiver.program[first.pattern].inOrder
 	return shared && joined && !slices.ContainsFunc(f.since(first.update), func(r *replica) bool {
-		if r.stopped < second.storedAt {
+		if r.knownAsStopped() < second.storedAt {
 			return r.storedName(first.pattern) != first.name && !r.program[first.pattern].inOrder
 		}
 		return !r.program[first.pattern].inOrder || !r.program[second.pattern].inOrder

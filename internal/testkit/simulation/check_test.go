@@ -11,6 +11,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 	for _, d := range w.deliveries {
 		w.checkRepeats(d)
 		w.checkOrder(d)
+		w.checkLastValue(d)
 		w.checkLifetime(d)
 		w.checkWithdrawals(d)
 	}
@@ -39,6 +40,6 @@ func (w *world) check(ctx context.Context, finished bool) {
 	for _, s := range w.subscriptions {
 		rows := w.list(ctx, storage.Filter{Box: storage.Inbox, Group: s.group, Subscriber: s.name})
 		w.checkArrivalTimes(rows)
-		w.checkEndTime(s, rows)
+		w.checkEndTime(ctx, s)
 	}
 }

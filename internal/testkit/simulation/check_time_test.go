@@ -57,9 +57,14 @@ func (w *world) checkArrivalTimes(rows []*storage.Row) {
 	}
 }
 
-// checkEndTime verifies that a subscription finishes in about the time that its limits allow,
-// counted from its last arrival, its last change by an operator and the last recovery.
-func (w *world) checkEndTime(s *subscription, rows []*storage.Row) {
+// checkEndTime verifies that a subscription and its siblings finish in about the time that their limits allow,
+// counted from the last arrival, the last change by an operator and the last recovery.
+func (w *world) checkEndTime(ctx context.Context, s *subscription) {
+	family := w.withSiblings(s)
+	var rows []*storage.Row
+	for _, member := range family {
+		rows = append(rows, w.list(ctx, storage.Filter{Box: storage.Inbox, Group: member.group, Subscriber: member.name})...)
+	}
 	var from, end time.Duration
 	for _, row := range rows {
 		from, end = max(from, w.timeOf(row.AddedAt)), max(end, w.timeOf(row.UpdatedAt))
@@ -73,9 +78,15 @@ func (w *world) checkEndTime(s *subscription, rows []*storage.Row) {
 		}
 	}
 	from = max(from, w.recovered(end))
-	work := w.busyTime(s, from) + w.gatheringTime(s, from)
+	var work, retries, permits time.Duration
+	for _, member := range family {
+		work += w.busyTime(member, from) + w.gatheringTime(member, from)
+		retries += w.retryTime(member, from)
+		permits += w.permitTime(member, from)
+	}
+	allLimited := !slices.ContainsFunc(family, func(member *subscription) bool { return !member.limited() })
 	for _, other := range w.subscriptions {
-		if other != s && other.group == s.group && !other.limited() && !s.limited() { // They share workers.
+		if !slices.Contains(family, other) && other.group == s.group && !other.limited() && !allLimited { // They share workers.
 			work += w.busyTime(other, from)
 		}
 	}
@@ -83,7 +94,6 @@ func (w *world) checkEndTime(s *subscription, rows []*storage.Row) {
 	if w.longJobs && len(crashes) > 1 { // Rows that have seen two crashes run one at a time, and a job may be one of them.
 		work += jobTime
 	}
-	retries, permits := w.retryTime(s, from), w.permitTime(s, from)
 	if allowed := slack + (work+retries+permits)*5/4; end > from+allowed {
 		w.violate(lateEnd, "%v ends at %v, but from %v on it needs only %v for work, %v for retries and %v for permits",
 			s, end, from, work, retries, permits)

@@ -102,7 +102,7 @@ func drawDatabaseOutage(d dice, sc *scenario) (string, action) {
 func drawFailingCalls(d dice, sc *scenario) (string, action) {
 	instances, calls := drawInstances(d, sc), oneOf(d, 1, 2, 5)
 	method := oneOf(d, "Begin", "Begin", "Begin", "Commit", commitReply, "SettleTx", "SettleBatch", "Settle", settleReply,
-		"Accept", acceptReply, "Claim", "Share", "TakeOver", "Due", "Heads", "PutEntry", "Entries")
+		"Accept", acceptReply, "Claim", "Share", "TakeOver", "Due", "Heads", "KeyHeads", "KeyHeads", "Relabel", "PutEntry", "Entries")
 	return fmt.Sprintf("fail %s on instances %v, up to %d times", method, instances, calls), func(_ context.Context, w *world) {
 		w.breakDatabase(&databaseFault{instances: instances, method: method, calls: calls}, 3*time.Second)
 	}

@@ -212,8 +212,15 @@ func (f *fleet) options(r *replica) cap.Options {
 		f.recordStored(r, fresh)
 		return fresh, err
 	}
+	calls := map[string]*atomic.Int64{"Relabel": {}, "KeyHeads": {}}
+	inject := func(ctx context.Context, c faultstore.Call) error {
+		if n := calls[c.Method]; n != nil && f.failsEvery > 0 && n.Add(1)%f.failsEvery == 1 {
+			return errStatement
+		}
+		return r.failIfKilled(ctx, c)
+	}
 	opts := cap.Options{
-		Storage: faultstore.Wrap(f.store, faultstore.Hooks{Before: r.failIfKilled, Accept: accept}), Transport: f.queue, Registry: &subscribe.Registry{},
+		Storage: faultstore.Wrap(f.store, faultstore.Hooks{Before: inject, Accept: accept}), Transport: f.queue, Registry: &subscribe.Registry{},
 		Logger:           slog.New(slog.NewTextHandler(timelineWriter{f.report}, nil)).With(slog.Int("replica", r.number)),
 		DefaultGroupName: defaultGroup, Concurrency: f.workers, FailedRetryCount: 1000, FailedRetryInterval: 15 * time.Second,
 		UnhandledAfter: planUnhandledAfter, StallTimeout: planStallTimeout,

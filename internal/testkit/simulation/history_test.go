@@ -95,7 +95,7 @@ type delivery struct {
 	deliveryKey
 
 	index       int
-	predecessor *delivery // in the order of its key, if the subscription keeps one
+	predecessor *delivery // in the order of its key, if the subscription keeps one; it may be a sibling's
 
 	rowIDs         []storage.ID // All but one were dropped as duplicates.
 	entries        []*entry
@@ -167,7 +167,7 @@ func newHistory(sc *scenario) history {
 			for _, s := range sc.subscribersOf(m) {
 				d := &delivery{deliveryKey: deliveryKey{s, m}, index: len(h.deliveries), results: map[string]bool{}}
 				if s.keepsOrder() {
-					d.predecessor = h.deliveryTo(s, latest[m.key])
+					d.predecessor = h.deliveryBefore(sc, s, latest[m.key])
 				}
 				h.deliveries, h.byKey[d.deliveryKey] = append(h.deliveries, d), d
 			}

@@ -107,7 +107,11 @@ func (sc *scenario) drawMessages(d dice, s *subscription) {
 	if s.rateInterval > 5*time.Second {
 		unhealthy /= 2
 	}
-	if s.ordered {
+	keyPrefix := s.topic
+	if s.hasSiblings {
+		keyPrefix = siblingKeys
+	}
+	if s.ordered || s.hasSiblings {
 		keys = oneOf(d, 1, 3, 10)
 	}
 	if keys > 0 && s.keepsOrder() && s.rate > 0 { // A batch may have only one message.
@@ -126,7 +130,7 @@ func (sc *scenario) drawMessages(d dice, s *subscription) {
 			switch {
 			case s.inSaga():
 			case keys > 0 && d.percent(90):
-				m.key = fmt.Sprint(s.topic, "-key", d.IntN(keys))
+				m.key = fmt.Sprint(keyPrefix, "-key", d.IntN(keys))
 			case d.percent(4):
 				m.delay = d.upTo(15 * time.Second)
 			}

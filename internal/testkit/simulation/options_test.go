@@ -31,7 +31,7 @@ type optionDraw struct {
 // is drawn as soon as the library allows it.
 func (sc *scenario) drawOptions(d dice, s *subscription) {
 	for _, row := range sc.optionDraws(d) {
-		if !d.percent(row.percent) {
+		if !d.percent(row.percent) || s.hasSiblings && endsSiblings(row.name) {
 			continue
 		}
 		candidate := *s

@@ -93,13 +93,14 @@ type rollout struct {
 type plan struct {
 	seed                uint64
 	sequential, sharded bool
-	workers             int // Options.Concurrency
+	workers             int   // Options.Concurrency
+	failsEvery          int64 // of a replica's calls of Relabel and KeyHeads; 0 for none
 	rollouts            []rollout
 }
 
 func (p *plan) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "  sequential: %t, sharded: %t, workers: %d\n", p.sequential, p.sharded, p.workers)
+	fmt.Fprintf(&b, "  sequential: %t, sharded: %t, workers: %d, fails every: %d\n", p.sequential, p.sharded, p.workers, p.failsEvery)
 	for _, r := range p.rollouts {
 		fmt.Fprintf(&b, "  on %d (surge: %t, kills: %t, renames %q, pace %v, for %v, workers %v): %v\n",
 			r.instances, r.surge, r.kills, r.renames, r.pace, r.stay, r.workers, r.program)
@@ -151,6 +152,7 @@ func drawPlan(seed uint64) *plan {
 		}
 	}
 	deploy(current, planInstances)
+	p.drawSiblings(d)
 	p.drawLatestOnly(d)
 	p.drawWorkersChanges(d)
 	p.drawOrderChanges(d)

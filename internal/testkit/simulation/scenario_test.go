@@ -90,6 +90,7 @@ type subscription struct {
 	beginsTx           bool // its handler is a wrapper like gormstore.Handle
 	publishes          bool // a result, in the inbox transaction
 	namesFailures      bool // with BatchErrors
+	hasSiblings        bool // that share its keys
 	options            []option
 	middleware         []middleware // without that of the bus
 
@@ -158,6 +159,7 @@ func drawScenario(seed uint64) *scenario {
 			sc.drawMessages(d, s)
 		}
 	}
+	sc.drawSiblings(d)
 	if d.percent(15) {
 		sc.drawSaga(d)
 	}
@@ -197,7 +199,16 @@ func drawScenario(seed uint64) *scenario {
 }
 
 func (sc *scenario) drawSubscription(d dice, kind handlerKind, topic string) *subscription {
-	s := &subscription{kind: kind, topic: topic, group: defaultGroup, name: topic, size: 1, attempts: defaultAttempts}
+	return sc.completeSubscription(d, &subscription{kind: kind, topic: topic})
+}
+
+// completeSubscription draws the behavior and the options of s, and adds it to the scenario.
+func (sc *scenario) completeSubscription(d dice, s *subscription) *subscription {
+	kind := s.kind
+	s.group = defaultGroup
+	s.name = s.topic
+	s.size = 1
+	s.attempts = defaultAttempts
 	s.work = oneOf(d, 0, 5*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond)
 	s.usesTx = s.inSaga() || d.percent(55)
 	s.publishes = s.usesTx && (kind == plainHandler || kind == batchHandler) && d.percent(25)

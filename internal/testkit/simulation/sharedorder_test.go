@@ -48,6 +48,6 @@ func (s *subscription) topicSuffixes() []string {
 // keptItsPlace reports whether no message of the calls is one of the exceptions of checkOrder.
 func (w *world) keptItsPlace(calls []*call) bool {
 	return !slices.ContainsFunc(calls, func(c *call) bool {
-		return slices.ContainsFunc(c.entries, func(e *entry) bool { return len(e.requeues) > 0 || w.publications[e.msg.number].unmatched })
+		return slices.ContainsFunc(c.entries, func(e *entry) bool { return w.isExemptFromOrder(e.delivery) })
 	})
 }
