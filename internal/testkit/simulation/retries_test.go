@@ -37,6 +37,7 @@ type retryPlan struct {
 	handling                       time.Duration
 	flaky                          int // percent of the good release's attempts that fail once, or are rejected
 	retries                        []plannedRetry
+	topics                         []string // The handlers of several are siblings, which set the same prices.
 }
 
 type plannedRetry struct {
@@ -48,8 +49,8 @@ type plannedRetry struct {
 }
 
 func (p *retryPlan) String() string {
-	return fmt.Sprintf("%d instances, %d subscriptions, %d keys; %d changes rejected with %q, then %d with %q, of up to %v and %d%% flaky; retries %+v",
-		p.instances, p.subscriptions, p.keys, p.rejected, p.before, p.later, p.after, p.handling, p.flaky, p.retries)
+	return fmt.Sprintf("%d instances, %d subscriptions, %d keys; %d changes rejected with %q, then %d with %q, of up to %v and %d%% flaky; topics %v; retries %+v",
+		p.instances, p.subscriptions, p.keys, p.rejected, p.before, p.later, p.after, p.handling, p.flaky, p.topics, p.retries)
 }
 
 func drawRetryPlan(seed uint64) *retryPlan {
@@ -64,6 +65,12 @@ func drawRetryPlan(seed uint64) *retryPlan {
 			at: d.upTo(trafficTime / 2), latency: oneOf(d, 0, 20*time.Millisecond, 300*time.Millisecond), byID: d.percent(30),
 			ending: oneOf(d, "completes", "completes", "crashes", "is cancelled"), call: d.between(10, 60),
 		})
+	}
+	p.topics = []string{"price"}
+	if d.percent(30) {
+		p.topics = append(p.topics, "discount", "surcharge")
+		p.subscriptions = 1
+		p.after = "default"
 	}
 	return p
 }
@@ -144,7 +151,9 @@ func (w *retryWorld) deploy(ctx context.Context, order string, handle func(subsc
 		for i := range w.subscriptions {
 			name := "prices-" + strconv.Itoa(i)
 			handler := func(_ context.Context, change priceChange) error { return handle(name, change) }
-			opts.Subscriptions = append(opts.Subscriptions, subscribe.To("price", handler, append(orderOptions(order), subscribe.Name(name))...))
+			for _, topic := range w.topics {
+				opts.Subscriptions = append(opts.Subscriptions, subscribe.To(topic, handler, append(orderOptions(order), subscribe.Name(name+"-"+topic))...))
+			}
 		}
 		bus, err := cap.New(opts)
 		if err == nil {
@@ -175,7 +184,8 @@ func (w *retryWorld) publish(ctx context.Context, buses []*cap.Bus, first, count
 	for number := first; number < first+count; number++ {
 		key := "k" + strconv.Itoa(roll(w, func(d dice) int { return d.IntN(w.keys) }))
 		w.published[key] = number
-		w.expectNoError("publish", buses[number%len(buses)].Publish(ctx, cap.NoTx, "price", priceChange{key, number}, cap.WithKey(key)))
+		topic := w.topics[number%len(w.topics)]
+		w.expectNoError("publish", buses[number%len(buses)].Publish(ctx, cap.NoTx, topic, priceChange{key, number}, cap.WithKey(key)))
 		time.Sleep(within / time.Duration(count))
 	}
 }
