@@ -25,7 +25,7 @@ type unbindingQueue struct {
 	takes time.Duration
 }
 
-func (q unbindingQueue) Unbind(ctx context.Context, group string, topics ...string) error {
+func (q unbindingQueue) Unbind(_ context.Context, group string, topics ...string) error {
 	time.Sleep(q.takes)
 	q.calls.Add(fmt.Sprint("unbind ", group, topics))
 	return nil
