@@ -99,7 +99,7 @@ func (p *queuePoll) withoutBlocked(rows []storage.Head) (free []storage.Head, bl
 			free = append(free, h)
 			delete(blocked, h.Key)
 		case isHead:
-			blocked[h.Key] = finding{what: behindSibling, next: blocked[h.Key].next}
+			blocked[h.Key] = finding{what: behindSibling, next: p.blockersAmong(blocked[h.Key].next, row)}
 		}
 	}
 	return free, blocked
@@ -107,6 +107,15 @@ func (p *queuePoll) withoutBlocked(rows []storage.Head) (free []storage.Head, bl
 
 func (p *queuePoll) isBlocked(row sibling.Row) bool {
 	return slices.ContainsFunc(p.siblings[row.Key], func(other sibling.Row) bool { return p.lane.Siblings.Blocks(other, row) })
+}
+
+// blockersAmong keeps the siblings for which a row waits. One with a later row would pass the request back.
+func (p *queuePoll) blockersAmong(siblings []string, row sibling.Row) []string {
+	return slices.DeleteFunc(siblings, func(name string) bool {
+		return !slices.ContainsFunc(p.siblings[row.Key], func(other sibling.Row) bool {
+			return other.Subscriber == name && p.lane.Siblings.Blocks(other, row)
+		})
+	})
 }
 
 // nextSiblings returns the siblings whose head of a key waits for no other sibling of this queue.

@@ -158,6 +158,43 @@ func TestKeyBehindASiblingCausesNoCallOfTheStorage(t *testing.T) {
 	})
 }
 
+// The second row of "mail" waits for "cancelled", which waits for "charge". "mail" is no sibling of "charge".
+func TestBlockedSiblingsDoNotPassAKeyBackAndForth(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, mailed journal
+		var snoozed atomic.Bool
+		var calls atomic.Int64
+		hooks := faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Method == "KeyHeads" {
+				calls.Add(1)
+				time.Sleep(10 * time.Millisecond) // otherwise a loop would stop the clock
+			}
+			return nil
+		}}
+		charge := func(ctx context.Context, text string) error {
+			if !snoozed.Swap(true) {
+				return subscribe.Snooze(10 * time.Minute)
+			}
+			return j.handle(ctx, text)
+		}
+		s.start(func(o *cap.Options) {
+			rarePolls(o)
+			o.Storage = faultstore.Wrap(s.store, hooks)
+		}, subscribe.To("placed", charge, subscribe.Name("charge")), subscribe.To("placed", mailed.handle, subscribe.Name("mail")), subscribe.To("cancelled", j.handle))
+		s.otherService("shop").send("k", "placed 1", "cancelled 2", "placed 3")
+		pass(10 * time.Second)
+		calls.Store(0)
+		pass(5 * time.Minute)
+		if n := calls.Load(); n > 0 {
+			s.Errorf("the blocked key has caused %d calls", n)
+		}
+		pass(5 * time.Minute)
+		s.wantCalls(&j, "placed 1", "cancelled 2", "placed 3")
+		s.wantCalls(&mailed, "placed 1", "placed 3")
+	})
+}
+
 func TestSiblingThatWaitsDelaysOnlyItsKey(t *testing.T) {
 	t.Parallel()
 	placed := operator.SubscriptionID{Group: "test", Subscriber: "placed"}
