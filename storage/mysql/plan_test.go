@@ -396,3 +396,31 @@ func headsReadFewRows(t *testing.T, params string, perKey int) {
 		})
 	}
 }
+
+// Few subscriptions get a lookup for each key, and many get a scan of the index, which also has the finished rows.
+func TestHeadsOfSiblingsReadFewRows(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	onBothPools(t, func(t *testing.T, params string) {
+		t.Helper()
+		s, pool, _ := recorded(t, params)
+		history(t, pool)
+		inboxHistory(t, pool)
+		row := sqltest.Incoming("1")
+		row.Key = "k1"
+		_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), row)
+		must(t, err)
+		for _, change := range []string{"DO 1", "ANALYZE TABLE cap_received"} {
+			sqltest.Exec(t, s, change)
+			for _, siblings := range []int{2, 40, 200} {
+				reads(t, pool, fmt.Sprintf("%d siblings after %s", siblings, change), 1000, func() error {
+					heads, err := s.KeyHeads(t.Context(), sqltest.KeyHeadQuery(siblings, 20))
+					if len(heads) != 1 {
+						t.Errorf("%d siblings have the heads %v, want one", siblings, heads)
+					}
+					return err
+				})
+			}
+		}
+	})
+}

@@ -297,3 +297,23 @@ func TestMessageIsFoundAmongManyTopics(t *testing.T) {
 		SELECT gen_random_uuid(), 'v1', 'g', 's', i %% 1000, i::text::bytea, 2, now(), now(), now(), '{}', '' FROM generate_series(1, %d) AS i`, sqltest.ManyRows))
 	sqltest.FindsMessagesAtOnce(t, s)
 }
+
+// Few subscriptions get a lookup for each key, and many get a scan of the index.
+func TestHeadsOfSiblingsAreReadFromTheirIndex(t *testing.T) {
+	t.Parallel()
+	_, conn, _ := grown(t)
+	rec := &recorder{}
+	s := onPool(t, conn.Config().ConnString(), unprepared(), rec.trace)
+	for _, change := range []string{`SELECT 1`, `ANALYZE`, `DELETE FROM cap_received WHERE due_at IS NOT NULL; ANALYZE`} {
+		_, err := conn.Exec(t.Context(), change)
+		must(t, err)
+		for _, siblings := range []int{2, 40} {
+			_, err := s.KeyHeads(t.Context(), sqltest.KeyHeadQuery(siblings, 20))
+			must(t, err)
+			list := rec.taken()
+			if plan := planOf(t, conn, list[len(list)-1]); scans.MatchString(plan) || !strings.Contains(plan, "Scan using cap_received_key ") {
+				t.Errorf("plan for %d siblings after %s:\n%s", siblings, change, plan)
+			}
+		}
+	}
+}
