@@ -454,3 +454,26 @@ func TestBacklogBehindASlowSiblingDoesNotStopTheGroup(t *testing.T) {
 		})
 	}
 }
+
+// The rows of "charge" wait for "cancelled", which waits for "mail". "charge" is no sibling of "mail".
+func TestBacklogBehindAPausedSiblingOfASiblingDoesNotStopTheGroup(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, unrelated journal
+		s.start(func(o *cap.Options) {
+			quiet(o)
+			o.MaxInboxBacklog = 20
+			o.MaxOrderedBacklog = 20
+		}, subscribe.To("placed", j.handle, subscribe.Name("mail")), subscribe.To("placed", j.handle, subscribe.Name("charge")),
+			subscribe.To("cancelled", j.handle), subscribe.To("other", unrelated.handle, subscribe.Unordered()))
+		_, err := s.operator.PauseSubscription(s.Context(), operator.SubscriptionID{Group: "test", Subscriber: "mail"}, operator.PauseOptions{})
+		s.must(err)
+		pass(10 * time.Second)
+		shop := s.otherService("shop")
+		shop.send("k", append([]string{"placed first", "cancelled"}, numbered("placed", 0, 100)...)...)
+		shop.send("unrelated", "other")
+		pass(5 * time.Second)
+		s.wantCalls(&unrelated, "other")
+		s.wantCalls(&j, "placed first")
+	})
+}
