@@ -21,6 +21,7 @@ import (
 const (
 	inOtherVersion = "instances of another version get the later messages with its key, which would not wait for it"
 	inSharedOrder  = "its handler has joined a shared order, whose later messages with its key might not wait for it"
+	inOtherHome    = "its handler is now in another subscription, whose later messages with its key might not wait for it"
 	inChangedOrder = "the order of its subscription has changed, so later messages with its key might not wait for it"
 )
 
@@ -87,27 +88,54 @@ func (k *orderCheck) destinationOf(row *storage.Row) (d destination) {
 	if len(own) == 0 && len(orders) > 0 {
 		return destination{handlers: orders, unguarded: inSharedOrder}
 	}
-	if len(own) == 0 {
+	if home := k.homeElsewhere(row); home != nil {
+		own = handlersFor(home, row.Topic)
+		if home.Order != groupdef.Unordered {
+			d.unguarded = cmp.Or(d.unguarded, inOtherHome)
+		}
+	} else if len(own) == 0 {
 		own = k.definedHandlers(row)
 	}
 	d.handlers = slices.DeleteFunc(own, func(s Subscription) bool { return !s.hasOrder() })
 	return d
 }
 
+// homeElsewhere returns the subscription to which a row would move after its retry, or nil.
+func (k *orderCheck) homeElsewhere(row *storage.Row) *groupdef.Subscription {
+	for _, g := range k.defined {
+		if g.Version != row.Version || g.Name != row.Group || g.Subscription(row.Subscriber).Overlaps(row.Topic) {
+			continue
+		}
+		for i := range g.Subscriptions {
+			s := &g.Subscriptions[i]
+			isOfRow := func(h groupdef.Handler) bool {
+				return transport.Match(h.Topic, row.Topic) && slices.Contains(g.NamesOf(s, h), row.Subscriber)
+			}
+			if slices.ContainsFunc(s.Handlers, isOfRow) {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
 // definedHandlers returns the handlers of a row as its group has stored them, for a service that is stopped.
 func (k *orderCheck) definedHandlers(row *storage.Row) (handlers []Subscription) {
 	for _, g := range k.defined {
-		s := g.Subscription(row.Subscriber)
-		if s == nil || g.Version != row.Version || g.Name != row.Group {
-			continue
+		if s := g.Subscription(row.Subscriber); s != nil && g.Version == row.Version && g.Name == row.Group {
+			handlers = append(handlers, handlersFor(s, row.Topic)...)
 		}
-		for _, h := range s.Handlers {
-			if transport.Match(h.Topic, row.Topic) {
-				handlers = append(handlers, Subscription{
-					Topic: h.Topic, Ordered: s.Order == groupdef.ByKey || s.Order == groupdef.Sequential,
-					DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
-				})
-			}
+	}
+	return handlers
+}
+
+func handlersFor(s *groupdef.Subscription, topic string) (handlers []Subscription) {
+	for _, h := range s.Handlers {
+		if transport.Match(h.Topic, topic) {
+			handlers = append(handlers, Subscription{
+				Topic: h.Topic, Ordered: s.Order == groupdef.ByKey || s.Order == groupdef.Sequential,
+				DefaultOrder: s.Order == groupdef.ByPublisher, Sequential: s.Order == groupdef.Sequential,
+			})
 		}
 	}
 	return handlers
