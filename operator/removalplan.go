@@ -95,9 +95,23 @@ func (p *removalPlan) check(instances []Instance) error {
 			if hasTopic {
 				return ErrSubscriptionRuns
 			}
+			if isMovingOut(g, f, instances) {
+				return fmt.Errorf("%w; its handler %q runs in another subscription, to which its messages have yet to move", ErrSubscriptionRuns, f.Name)
+			}
 		}
 	}
 	return nil
+}
+
+// isMovingOut reports whether an instance has a former handler in another subscription, which still waits for its rows.
+func isMovingOut(g *groupdef.Group, f groupdef.Former, instances []Instance) bool {
+	if home := g.Home(f.Handler); home != nil && !slices.Contains(home.Arriving, f.Name) {
+		return false
+	}
+	isIt := func(s Subscription) bool {
+		return s.Group == g.Name && s.Name != f.Subscriber && f.Is(groupdef.Handler{Name: s.Handler, Topic: s.Topic})
+	}
+	return slices.ContainsFunc(instances, func(in Instance) bool { return slices.ContainsFunc(in.Subscriptions, isIt) })
 }
 
 // topics returns the patterns that the removal ends.
