@@ -57,6 +57,12 @@ func TestStepsOfAMergerHandleEachMessageOnce(t *testing.T) {
 
 		deploy(placed, refunded) // the rollback
 		testrig.Elapse(time.Minute)
+		removeFromTest(t, running, "order.*")
+		publish()
+
+		deploy(placed) // the second attempt, within UnhandledAfter
+		removeFromTest(t, running, "order.refunded")
+		deploy(merged)
 		publish()
 
 		testrig.Elapse(24 * time.Hour)
