@@ -19,6 +19,9 @@ import (
 // Renamed is an entry of service.Config.Groups. It has the subscription of the plain group under another name.
 const Renamed = "renamed"
 
+// Siblings is an entry of service.Config.Groups. It gives the keyed group two subscriptions without an order option.
+const Siblings = "siblings"
+
 // Features implements service.Features.
 type Features struct {
 	*format12.Features
@@ -34,6 +37,8 @@ func (f *Features) Subscriptions(c service.Config, db service.Database) map[stri
 	f.store = db.Storage()
 	groups := f.Features.Subscriptions(c, db)
 	groups[Renamed] = []subscribe.Subscription{subscribe.To("plain.*", c.Handler(db), subscribe.Group("plain"), subscribe.Name(Renamed))}
+	keyed := subscribe.Group("keyed")
+	groups[Siblings] = []subscribe.Subscription{subscribe.To("keyed", c.Handler(db), keyed), subscribe.To("related", c.Handler(db), keyed)}
 	return groups
 }
 
