@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/testkit/leaktest"
 )
 
 // childEnv makes this binary an instance.
@@ -23,7 +22,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	leaktest.Main(m)
+	harness.Main(m, map[string]func(){"release": runRelease})
 }
 
 // fromEnv reads a number of the environment.
