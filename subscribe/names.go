@@ -10,7 +10,7 @@ import (
 )
 
 // Unrelated declares that the subscription is not a deployed one under a new name or in a new group, and does not
-// replace one. Start asks for it if the program lacks that other subscription, and both take a topic.
+// replace one. Start asks for it if the program lacks that other subscription or one of its topics, and both take that topic.
 // Each of them then gets every message.
 //
 // other is the name of that subscription. If it has the same name in another group, other is that group.

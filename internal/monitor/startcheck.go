@@ -27,7 +27,7 @@ func (s *startState) find(version, name string) *groupdef.Group {
 	return nil
 }
 
-// checkProgram refuses renamed, merged and moved subscriptions, and the groups of other tables.
+// checkProgram refuses renamed, merged, split and moved subscriptions, and the groups of other tables.
 // It writes nothing, so that a refused program leaves no trace.
 func (r *Reporter) checkProgram(ctx context.Context) (*startState, error) {
 	bounded, cancel := context.WithTimeout(ctx, replyTimeout)

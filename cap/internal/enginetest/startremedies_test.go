@@ -75,6 +75,62 @@ func TestStepsOfAMergerHandleEachMessageOnce(t *testing.T) {
 	})
 }
 
+// orderService deploys the releases of a service, and publishes its topics.
+type orderService struct {
+	t       *testing.T
+	running *testrig.Rig
+	sent    []string
+}
+
+func (s *orderService) deploy(subs ...subscribe.Subscription) {
+	next := beside(s.t, s.running, subs...).Started(s.t)
+	testrig.MustDo(s.t, s.running.Stop(s.t.Context()))
+	s.running = next
+	testrig.Elapse(2 * time.Minute)
+}
+
+// publish also waits until all messages are handled.
+func (s *orderService) publish() {
+	for _, topic := range []string{"order.placed", "order.refunded"} {
+		order := fmt.Sprint("order ", len(s.sent))
+		s.sent = append(s.sent, order)
+		testrig.MustDo(s.t, s.running.Publish(s.t.Context(), cap.NoTx, topic, order, cap.WithKey("k")))
+		testrig.Elapse(2 * time.Second)
+	}
+}
+
+func TestStepsOfASplitAndOfItsRollbackHandleEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		whole := subscribe.To("order.*", j.Handler, subscribe.Name("order.placed"))
+		placed, refunded := subscribe.To("order.placed", j.Handler), subscribe.To("order.refunded", j.Handler)
+		s := &orderService{t: t, running: beside(t, onBroker(t, cap.Options{}), whole).Started(t)}
+		s.publish()
+		wantRefusal(t, beside(t, s.running, placed, refunded), "docs/deploying.md#splitting-a-subscription")
+
+		s.deploy(placed)
+		removeFromTest(t, s.running, "order.*")
+		s.deploy(placed, refunded)
+		s.publish()
+
+		for range 2 { // a merger is the rollback of a split, and the reverse
+			s.deploy(whole)
+			removeFromTest(t, s.running, "order.refunded")
+			s.publish()
+
+			s.deploy(placed, refunded)
+			removeFromTest(t, s.running, "order.*")
+			s.publish()
+		}
+		testrig.Elapse(time.Hour)
+		j.Want(t, s.sent...)
+		if rows := s.running.Store.Records(storage.Inbox); len(rows) != len(s.sent) {
+			t.Errorf("%d messages have %d rows", len(s.sent), len(rows))
+		}
+	})
+}
+
 func TestRefusalGivesTheCommandThatEndsIt(t *testing.T) {
 	t.Parallel()
 	name, inOrder := subscribe.Name, subscribe.OrderedWith

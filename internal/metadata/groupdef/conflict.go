@@ -16,8 +16,8 @@ func (p Program) Subscription(group, name string) *Subscription {
 	return (&Group{Subscriptions: p[group]}).Subscription(name)
 }
 
-// CheckNames refuses a program that seems to have renamed or merged a subscription of the group. It does if it lacks a
-// stored one, and brings a new one or a new topic for its messages. Both would get every message.
+// CheckNames refuses a program that seems to have renamed, merged or split a subscription of the group. It does if it lacks
+// a stored one or some of its topics, and brings a new one or a new topic for those messages. Both would get each of them.
 func (g *Group) CheckNames(p Program) error {
 	own := &Group{Subscriptions: p[g.Name]}
 	for _, s := range own.Subscriptions {
@@ -27,6 +27,9 @@ func (g *Group) CheckNames(p Program) error {
 				continue
 			}
 			if err := g.checkPair(own, s, stored); err != nil {
+				return err
+			}
+			if err := g.checkSplit(own, s, stored); err != nil {
 				return err
 			}
 		}
@@ -65,6 +68,29 @@ func (g *Group) checkPair(own *Group, s, stored Subscription) error {
 					"so a merged handler would get them twice; keep both subscriptions, which may share a function, or follow docs/deploying.md#merging-subscriptions, "+
 					"or add subscribe.Unrelated(%q) if they are different handlers; %s",
 					h.Name, g.Name, old.Name, old.Name, RemovalAdvice(g.Name, old.Name))
+			}
+		}
+	}
+	return nil
+}
+
+// checkSplit refuses a handler that takes over messages from a stored subscription, which the program keeps without them.
+func (g *Group) checkSplit(own *Group, s, stored Subscription) error {
+	if s.BrokerRetry && stored.BrokerRetry { // only the instance that receives a message handles it
+		return nil
+	}
+	kept := own.Subscription(stored.Name)
+	for _, h := range s.Handlers {
+		for _, old := range stored.Handlers {
+			isKept := kept != nil || own.Knows(old.Name)
+			losesTopic := pattern.Overlap(h.Topic, old.Topic) && !kept.Overlaps(h.Topic) && !own.hasTaken(old.Name, h.Topic)
+			gainsTopic := !g.hasHad(s.Name, h.Topic) && !g.hasTaken(h.Name, old.Topic)
+			unrelated := names(s.Unrelated, stored.Name, old.Name) || names(stored.Unrelated, s.Name, h.Name) || kept != nil && names(kept.Unrelated, s.Name, h.Name)
+			if isKept && losesTopic && gainsTopic && !unrelated {
+				return fmt.Errorf("subscription %s of group %s takes over %s from the subscription %s, which still has the topic %s in these tables, "+
+					"so a split handler would get those messages twice; keep one subscription, or follow docs/deploying.md#splitting-a-subscription, "+
+					"or add subscribe.Unrelated(%q) if they are different handlers",
+					h.Name, g.Name, h.Topic, old.Name, old.Topic, old.Name)
 			}
 		}
 	}
