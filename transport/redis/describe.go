@@ -2,6 +2,9 @@ package redis
 
 import (
 	"slices"
+	"strconv"
+
+	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/internal/util/shell"
 	"github.com/capbus/gocap/transport"
@@ -10,6 +13,9 @@ import (
 // DescribeQueue implements transport.QueueDescriber. The patterns are deleted first, or publishers would create the group again.
 func (t *Transport) DescribeQueue(src transport.Source) transport.QueueDescription {
 	cli := []string{"redis-cli", "-c"}
+	if node, ok := t.client.(*goredis.Client); ok && node.Options().DB != 0 {
+		cli = append(cli, "-n", strconv.Itoa(node.Options().DB))
+	}
 	command := func(words ...string) string { return shell.Command(slices.Concat(cli, words)...) }
 	commands := []string{command("DEL", t.patternsKey(src.Group))}
 	wildcards, topics := splitPatterns(src.Topics)
