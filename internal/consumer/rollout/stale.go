@@ -61,7 +61,7 @@ func (ro *Rollout) endStale(ctx context.Context, lease *engine.Lease) (some bool
 // EndUnserved fails a row that is in flight, and has no subscription. It gives up one that a removal has yet to reach.
 func (ro *Rollout) EndUnserved(r *engine.Row) {
 	if ro.cfg.Definitions.HasEnded(r.Record) {
-		ro.cfg.Executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Fail, Error: storage.GivenUpError, After: ro.cfg.Policy.FailedRetention()})
+		ro.cfg.Executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Fail, Error: storage.GivenUpError, After: ro.cfg.Policy.Patience()})
 		return
 	}
 	ro.cfg.Log.Log.LogAttrs(r.Lease.Context(), slog.LevelError, "message not handled, no subscription takes it",
