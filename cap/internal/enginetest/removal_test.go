@@ -81,6 +81,192 @@ func TestRemovedTopicIsDroppedUntilItReturns(t *testing.T) {
 	}
 }
 
+func TestTopicThatIsLostAfterItsReturnWaitsAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, j := onBroker(t, cap.Options{}), testrig.NewJournal()
+		with, without := subscribe.To("a", j.Handler, subscribe.Name("ship")), on("b", subscribe.Name("ship"))
+		haveRun(t, r, with)
+		bus := beside(t, r, without).Started(t)
+		testrig.Elapse(time.Minute)
+		mustRemove(t, r, "a")
+
+		haveRun(t, r, with)
+		testrig.Elapse(time.Minute)
+		publishKeyed(t, bus, "a", "1")
+		testrig.MustDo(t, bus.Stop(t.Context()))
+		beside(t, r, with).Started(t)
+		testrig.Elapse(time.Minute)
+		j.Want(t, "1")
+	})
+}
+
+// The process has no queue for the removed topic, so its own transport calls the message unroutable.
+func TestRemovedTopicBlocksNoKeyOnAnInProcessQueue(t *testing.T) {
+	t.Parallel()
+	for _, ownProcess := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, j := testrig.New(t, cap.Options{}), testrig.NewJournal()
+			process := func(subs ...subscribe.Subscription) *testrig.Rig {
+				return r.Again(t, cap.Options{Transport: testrig.NewQueue()}, subs...).Started(t)
+			}
+			kept := subscribe.To("order.placed", j.Handler)
+			testrig.MustDo(t, process(kept, on("order.paid")).Stop(t.Context()))
+			publisher := process(kept)
+			if ownProcess {
+				publisher = process()
+			}
+			mustRemove(t, r, "order.paid")
+			publishKeyed(t, publisher, "order.paid", "dropped")
+			publishKeyed(t, publisher, "order.placed", "1")
+			testrig.Elapse(10 * time.Second)
+			j.Want(t, "1")
+			wantRowsOf(t, r, "order.paid", nil)
+		})
+	}
+}
+
+func TestRemovalHoldsInAVersionThatInheritsIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, j := testrig.New(t, cap.Options{}), testrig.NewJournal()
+		kept := subscribe.To("order.placed", j.Handler)
+		haveRun(t, r, kept, on("order.paid"))
+		mustRemove(t, r, "order.paid")
+		next := r.Again(t, cap.Options{Transport: testrig.NewQueue(), Version: "v2", AlsoVersions: []string{"v1"}}, kept).Started(t)
+		publishKeyed(t, next, "order.paid", "dropped")
+		publishKeyed(t, next, "order.placed", "1")
+		j.Want(t, "1")
+	})
+}
+
+func TestUnneededTopicsOfALivingGroupAreDropped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, calls := withUnbinding(t, 0)
+		haveRun(t, r, on("a"), on("b"))
+		bus := beside(t, r, on("a")).Started(t)
+		_, err := groupdef.Update(t.Context(), r.Store, "v1", "test", func(g *groupdef.Group) error { // as 0.13.0 does it
+			g.Remove("b")
+			g.Unneeded = []string{"b"}
+			return nil
+		})
+		testrig.MustDo(t, err)
+		testrig.Elapse(groupdef.MaxAge)
+		publishKeyed(t, bus, "b", "before")
+		testrig.Elapse(time.Minute)
+		publishKeyed(t, bus, "b", "after")
+		wantRowsOf(t, r, "b", nil)
+		calls.Want(t)
+		if groups, err := groupdef.All(t.Context(), r.Store); err != nil || len(groups[0].Unneeded) > 0 {
+			t.Errorf("the definition is %+v, %v", groups[0], err)
+		}
+	})
+}
+
+func TestLostTopicCanBeRemoved(t *testing.T) {
+	t.Parallel()
+	ship, inOrder := subscribe.Name("ship"), subscribe.OrderedWith("orders")
+	for title, c := range map[string]struct {
+		old, next release
+		name      string
+		wait      time.Duration // before the removal
+	}{
+		"topic":                      {release{on("order.paid", ship)}, release{on("order.placed", ship)}, "order.paid", time.Minute},
+		"topic that is the name":     {release{on("order.paid")}, release{on("order.placed", subscribe.Name("order.paid"))}, "order.paid", time.Minute},
+		"pattern":                    {release{on("order.*", ship)}, release{on("order.placed", ship)}, "order.*", time.Minute},
+		"handler":                    {release{on("order.placed", inOrder), on("order.paid", inOrder, ship)}, release{on("order.placed", inOrder)}, "ship", 3 * time.Minute},
+		"handler that is waited for": {release{on("order.placed", inOrder), on("order.paid", inOrder, ship)}, release{on("order.placed", inOrder)}, "ship", 0},
+	} {
+		t.Run(title, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := onBroker(t, cap.Options{})
+				haveRun(t, r, c.old...)
+				bus := beside(t, r, c.next...).Started(t)
+				testrig.Elapse(c.wait)
+				publishKeyed(t, bus, "order.paid", "waits")
+				publishKeyed(t, bus, "order.placed", "1")
+				for _, opts := range []operator.RemoveOptions{{DryRun: true}, {}} {
+					if got, err := remove(t, r, c.name, opts); err != nil || got.Done != 1 || !got.OnlyTopics {
+						t.Fatalf("with %+v: %+v, %v", opts, got, err)
+					}
+				}
+				publishKeyed(t, bus, "order.paid", "dropped")
+				publishKeyed(t, bus, "order.placed", "2")
+				testrig.Elapse(time.Minute)
+				wantRowsOf(t, r, "order.paid", map[string]int{givenUpRow: 1})
+				wantRowsOf(t, r, "order.placed", map[string]int{"succeeded": 2})
+				retried, err := r.MustOperator(t).RetryMatching(t.Context(), operator.Filter{Box: operator.Received, Topic: "order.paid"}, operator.Bulk{})
+				if err != nil || !errors.Is(retried.Err(), operator.ErrSubscriptionGone) {
+					t.Errorf("the retry is %+v, %v", retried, err)
+				}
+			})
+		})
+	}
+}
+
+func TestRemovalOfALostTopicGivesUpWhatWasSetAside(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, ship := onBroker(t, cap.Options{}), subscribe.Name("ship")
+		haveRun(t, r, on("web"), on("a", ship))
+		publishKeyed(t, beside(t, r, on("web")).Started(t), "a", "1")
+		if _, err := remove(t, r, "a", operator.RemoveOptions{}); !errors.Is(err, operator.ErrNoSuchSubscription) {
+			t.Errorf("while the subscription has the topic: %v", err)
+		}
+		beside(t, r, on("web"), on("b", ship)).Started(t)
+		testrig.Elapse(2 * time.Minute)
+		if _, err := remove(t, r, "ship", operator.RemoveOptions{}); !errors.Is(err, operator.ErrSubscriptionRuns) || !strings.Contains(err.Error(), `["a"]`) {
+			t.Errorf("by the name of the running subscription: %v", err)
+		}
+		mustRemove(t, r, "a")
+		if got := inboxStates(r, groupdef.SetAsideName("ship"), "a"); !maps.Equal(got, map[string]int{givenUpRow: 1}) {
+			t.Errorf("the rows are %v", got)
+		}
+	})
+}
+
+// An instance ends old rows without a subscription, and may reach them before the operator does.
+func TestRowThatARemovalHasMissedIsGivenUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := onBroker(t, cap.Options{UnhandledAfter: time.Minute})
+		haveRun(t, r, on("a"), on("b"))
+		publishKeyed(t, beside(t, r, on("a")).Started(t), "b", "1")
+		ctx, cancel := context.WithTimeout(t.Context(), groupdef.MaxAge/2)
+		defer cancel()
+		if _, err := r.MustOperator(t).RemoveSubscription(ctx, operator.SubscriptionID{Group: "test", Subscriber: "b"}, operator.RemoveOptions{}); err == nil {
+			t.Fatal("the removal was not interrupted")
+		}
+		testrig.Elapse(time.Hour)
+		wantRowsOf(t, r, "b", map[string]int{givenUpRow: 1})
+		l, err := r.Store.List(t.Context(), storage.Filter{Box: storage.Inbox}, storage.Page{Limit: 1})
+		testrig.MustDo(t, err)
+		if l.Rows[0].KeptForever() {
+			t.Error("the row is kept forever, so many such rows would hide a real failure from the counts")
+		}
+	})
+}
+
+func TestTopicThatIsLostAfterTheRemovalOfItsPatternFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, ship := onBroker(t, cap.Options{}), subscribe.Name("ship")
+		haveRun(t, r, on("order.*", ship))
+		narrowed := beside(t, r, on("order.placed", ship)).Started(t)
+		testrig.Elapse(2 * time.Minute)
+		mustRemove(t, r, "order.*")
+		testrig.MustDo(t, narrowed.Stop(t.Context()))
+
+		mistaken := beside(t, r, on("order.other", ship)).Started(t)
+		testrig.Elapse(2 * time.Minute)
+		publishKeyed(t, mistaken, "order.placed", "1")
+		testrig.Elapse(3 * time.Hour)
+		wantRowsOf(t, r, "order.placed", map[string]int{"failed no subscription takes it": 1})
+	})
+}
+
 func TestWidenedTopicIsNotLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -82,12 +82,17 @@ func (rs Removals) Drops(g *Group, topic string) bool {
 	return lost && rs.Has(g, f)
 }
 
-// HasEnded reports whether an operator has removed the handler of a row with a subscriber and a topic.
+// HasEnded reports whether an operator has removed the last handler of a row with a subscriber and a topic.
 func (rs Removals) HasEnded(g *Group, subscriber, topic string) bool {
 	if subscriber == "" {
 		return rs.Drops(g, topic)
 	}
-	return slices.ContainsFunc(g.Former, func(f Former) bool { return f.HasHad(subscriber, topic) && rs.Has(g, f) })
+	for _, f := range slices.Backward(g.Former) {
+		if f.HasHad(subscriber, topic) {
+			return rs.Has(g, f)
+		}
+	}
+	return false
 }
 
 // LastTaker returns the handler that has had a topic last. It reports false if a subscription takes the topic, or none ever has.
