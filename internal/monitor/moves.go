@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/operator"
 )
@@ -43,15 +44,40 @@ func (r *Reporter) checkMoves(s *startState) error {
 }
 
 // claim adds this instance's subscriptions to a definition, with the handlers that no instance runs in another.
-func (r *Reporter) claim(g *groupdef.Group, peers []operator.Instance) {
+// It leaves a handler in a paused subscription, because the pause would not apply to its messages elsewhere.
+func (r *Reporter) claim(ctx context.Context, g *groupdef.Group, peers []operator.Instance) error {
 	if !r.mayMove(g.Name, peers) {
-		return
+		return nil
 	}
 	g.KeepOneHome()
-	running := r.runningIn(g.Name, peers)
-	for _, own := range r.program[g.Name] {
-		g.Claim(own, running)
+	staying := r.runningIn(g.Name, peers)
+	if len(r.handlersElsewhere(g)) > 0 {
+		pauses, err := metadata.Open[operator.SubscriptionPause](r.store, metadata.SubscriptionPauses).All(ctx)
+		if err != nil {
+			return fmt.Errorf("read the pauses of subscriptions: %w", err)
+		}
+		for _, p := range pauses {
+			if s := g.Subscription(p.Subscriber); s != nil && p.Group == g.Name {
+				staying = append(staying, *s)
+			}
+		}
 	}
+	for _, own := range r.program[g.Name] {
+		g.Claim(own, staying)
+	}
+	return nil
+}
+
+// handlersElsewhere returns this instance's handlers that a definition has in another subscription.
+func (r *Reporter) handlersElsewhere(g *groupdef.Group) (names []string) {
+	for _, own := range r.program[g.Name] {
+		for _, h := range own.Handlers {
+			if g.IsElsewhere(own.Name, h) {
+				names = append(names, h.Name)
+			}
+		}
+	}
+	return names
 }
 
 // withOlderRows returns the handlers that a definition has yet to get, and that have rows under a subscriber which it
@@ -94,12 +120,8 @@ func (r *Reporter) subscribersInAllVersions(ctx context.Context, group string) (
 
 // logWaitingHandlers explains why a new instance does not run some of its handlers yet.
 func (r *Reporter) logWaitingHandlers(ctx context.Context, g *groupdef.Group) {
-	for _, own := range r.program[g.Name] {
-		for _, h := range own.Handlers {
-			if g.IsElsewhere(own.Name, h) {
-				r.log.Log.LogAttrs(ctx, slog.LevelInfo, "a handler joins or leaves an order, and runs here once its former instances have stopped",
-					slog.String("group", g.Name), slog.String("handler", h.Name), slog.String("subscriber", own.Name))
-			}
-		}
+	if names := r.handlersElsewhere(g); len(names) > 0 {
+		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "handlers join or leave an order, and run here once their former subscription has neither an instance nor a pause",
+			slog.String("group", g.Name), slog.Any("handlers", names))
 	}
 }

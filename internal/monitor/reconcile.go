@@ -87,9 +87,11 @@ func (r *Reporter) followInstances(ctx context.Context, group string, stored *gr
 		inOrder := s.SharesOrder() || s.Order == groupdef.Sequential
 		return syncs > patientSyncs || syncs > 0 && !inOrder
 	}
-	follow := func(g *groupdef.Group, peers []operator.Instance) {
+	follow := func(g *groupdef.Group, peers []operator.Instance) error {
 		if r.reconciling.unsteady == 0 {
-			r.claim(g, peers)
+			if err := r.claim(ctx, g, peers); err != nil {
+				return err
+			}
 		}
 		for _, own := range r.program[group] { // others take them away while this instance cannot report
 			g.Add(own)
@@ -97,16 +99,16 @@ func (r *Reporter) followInstances(ctx context.Context, group string, stored *gr
 		if r.reconciling.unsteady == 0 {
 			g.Narrow(r.runningIn(group, peers), isGone)
 		}
+		return nil
 	}
 	draft := stored.Clone()
-	follow(draft, peers)
-	if reflect.DeepEqual(draft, stored) {
-		return nil
+	if err := follow(draft, peers); err != nil || reflect.DeepEqual(draft, stored) {
+		return err
 	}
 	_, err := groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
 		peers, err := r.readPeers(ctx)
 		if err == nil {
-			follow(g, peers)
+			err = follow(g, peers)
 		}
 		return err
 	})

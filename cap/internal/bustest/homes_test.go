@@ -340,3 +340,47 @@ func TestSequenceOnPartitionsWaitsForTheRowsThatHaveMovedThere(t *testing.T) {
 		s.wantCalls(&j, "a 1", "a 2", "a 3")
 	})
 }
+
+func TestHandlerStaysInItsPausedSubscription(t *testing.T) {
+	t.Parallel()
+	inBothOrders(t, func(s *service, before, after []subscribe.Option) {
+		var j journal
+		old := s.start(quiet, subscribe.To("a", j.handle, before...))
+		paused := operator.SubscriptionID{Group: "test", Subscriber: s.definition().Subscriptions[0].Name}
+		_, err := s.operator.PauseSubscription(s.Context(), paused, operator.PauseOptions{})
+		s.must(err)
+		pass(10 * time.Second)
+		s.deliver("k", "a 1")
+		s.must(old.Stop(s.Context()))
+		s.start(quiet, subscribe.To("a", j.handle, after...))
+		s.deliver("k", "a 2")
+		pass(5 * time.Minute)
+		s.wantCalls(&j)
+
+		_, err = s.operator.ResumeSubscription(s.Context(), paused)
+		s.must(err)
+		pass(time.Minute)
+		s.wantCalls(&j, "a 1", "a 2")
+	})
+}
+
+func TestRollbackOfASplitRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		whole, placed := subscribe.To("order.*", j.handle, subscribe.Name("orders")), subscribe.To("order.placed", j.handle, subscribe.Name("orders"))
+		deploy := func(subs ...subscribe.Subscription) *cap.Bus {
+			bus := s.start(quiet, subs...)
+			pass(time.Minute)
+			return bus
+		}
+		s.must(deploy(whole).Stop(s.Context()))
+		s.must(deploy(placed).Stop(s.Context()))
+		split := deploy(placed, subscribe.To("order.refunded", j.handle))
+		s.deliver("k", "order.refunded 1")
+		pass(time.Second)
+		s.must(split.Stop(s.Context()))
+		deploy(whole)
+		s.wantCalls(&j, "order.refunded 1")
+	})
+}

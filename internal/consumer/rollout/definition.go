@@ -9,8 +9,10 @@ import (
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/consumer/orderkey"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/message/pattern"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // definition is a group's stored definition, compared with the subscriptions of this instance.
@@ -126,11 +128,19 @@ func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record,
 		add(&d.lacking[i])
 	}
 	for i := range d.lost {
-		if h := &d.lost[i]; base.Fault == "" && time.Now().Before(h.until) {
+		if h := &d.lost[i]; base.Fault == "" && h.route.Matches(base.Topic) && time.Now().Before(h.until) && !d.isSplitOff(h.route.Topic, base.Topic) {
 			add(h)
 		}
 	}
 	return all[len(own):]
+}
+
+// isSplitOff reports whether a subscription takes a topic with a part of a lost pattern. It may be the successor of
+// that pattern's handler, which would run the message a second time after a rollback.
+func (d *definition) isSplitOff(lost, topic string) bool {
+	return slices.ContainsFunc(d.Topics(), func(part string) bool {
+		return part != lost && transport.Match(part, topic) && pattern.Covers(lost, part)
+	})
 }
 
 // OthersTake reports whether a handler that this instance lacks takes a topic.

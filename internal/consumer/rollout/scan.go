@@ -20,6 +20,8 @@ const (
 	settleTime = groupdef.MaxAge + engine.StatementTimeout
 	// idleIntervals is how many AdoptIntervals pass between two scans while no handler arrives.
 	idleIntervals = 12
+	// scanPerRest is how many times longer a scan may take than the rest after it.
+	scanPerRest = 8
 )
 
 // Wake checks the inbox now for rows that can move.
@@ -44,7 +46,7 @@ func (ro *Rollout) moveLoop(ctx context.Context) {
 		if err != nil {
 			wait = 0
 		}
-		rest := max(unservedWait, min(time.Since(begun), settleTime)) // Wake may be called for every commit
+		rest := max(unservedWait, time.Since(begun)/scanPerRest) // Wake may be called for every commit
 		backoff.Sleep(ctx, rest)
 		select {
 		case <-time.After(wait - rest):
