@@ -64,7 +64,7 @@ func TestOrderedBacklogAboveItsLimitIsAStallOnlyWhileItDoesNotShrink(t *testing.
 		if charged := len(charge.take()); charged != len(sent) {
 			s.Errorf("%d of %d messages are charged while the backlog shrinks", charged, len(sent))
 		}
-		more := s.publishNumbers(publisher, 300) // more than are finished before the key is blocked
+		more := s.publishNumbers(publisher, 400) // more than are finished before the key is blocked, plus the room of one limit
 		sent = append(sent, more...)
 		pass(time.Minute)
 		wantText(s, slices.Concat(first.Health(s.Context()).Notes, second.Health(s.Context()).Notes), "group shop has stopped receiving")

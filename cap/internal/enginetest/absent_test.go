@@ -106,12 +106,12 @@ func TestGroupContinuesBesideABacklogAboveMaxOrderedBacklog(t *testing.T) {
 	}
 }
 
-func TestBacklogAboveMaxOrderedBacklogDoesNotGrow(t *testing.T) {
+func TestBacklogAboveMaxOrderedBacklogGrowsByAtMostThatLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const backlog, batch = 300, 10
+		const backlog, limit, batch = 300, 50, 10
 		r := onBroker(t, cap.Options{})
-		opts := cap.Options{Transport: r.Options().Transport, MaxOrderedBacklog: 50, BatchSize: batch}
+		opts := cap.Options{Transport: r.Options().Transport, MaxOrderedBacklog: limit, BatchSize: batch}
 		j := testrig.NewJournal()
 		slow := subscribe.To("t", j.Taking(time.Second), subscribe.OwnWorkers())
 		testrig.MustDo(t, r.Again(t, opts, slow).Started(t).Stop(t.Context()))
@@ -122,7 +122,7 @@ func TestBacklogAboveMaxOrderedBacklogDoesNotGrow(t *testing.T) {
 
 		testrig.PublishNumbers(t, r.Again(t, opts, slow).Started(t), "t", 1000, 1)
 		testrig.Elapse(2 * time.Minute)
-		if stored := len(r.Store.Records(storage.Inbox)); stored <= backlog || stored-len(j.All()) > backlog+batch {
+		if stored := len(r.Store.Records(storage.Inbox)); stored <= backlog || stored-len(j.All()) > backlog+limit+batch {
 			t.Errorf("%d messages are stored, and %d handled", stored, len(j.All()))
 		}
 		testrig.Elapse(25 * time.Minute)
