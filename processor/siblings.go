@@ -15,6 +15,13 @@ import (
 // read its own rows, so it sees all that were stored before them. The request for a blocked key goes to the queue
 // whose turn it is, and comes back when that queue's row has finished. So nothing polls the key meanwhile.
 
+// A call for many siblings costs about as much for one key as for a hundred. So polls use at most a third of the
+// time for it, and their keys gather meanwhile.
+const (
+	manySiblings   = 16
+	maxSiblingRest = 20 * time.Millisecond
+)
+
 // siblingHeads has the heads of some keys in the subscriptions of a group, by key.
 type siblingHeads map[string][]sibling.Row
 
@@ -42,9 +49,13 @@ func (o *Order) readSiblings(ctx context.Context, lease *engine.Lease, polls []*
 		if len(polls) == 1 {
 			q.Subscribers = lane.Siblings.Of(lane.Subscriber)
 		}
+		begun := time.Now()
 		found, err := lease.KeyHeads(ctx, q)
 		if err != nil {
 			return err
+		}
+		if len(q.Subscribers) > manySiblings {
+			o.restUntil = time.Now().Add(min(2*time.Since(begun), maxSiblingRest))
 		}
 		byKey := make(siblingHeads, len(q.Keys))
 		for _, key := range q.Keys {
