@@ -79,7 +79,7 @@ func TestErasureLeavesNothingAfterActionsOnMessages(t *testing.T) {
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		s := startService(t, kind, newQueue(),
-			harness.Subscribe("good", func(context.Context, string) error { return nil }),
+			harness.Subscribe("good", func(context.Context, string) error { return nil }, subscribe.Ordered()), // as a sibling, it would overtake "bad"
 			harness.Subscribe("bad", func(_ context.Context, who string) error { return subscribe.Reject(errors.New("unknown: " + who)) }))
 		for _, action := range []string{"cancel", "give-up --state delayed", "run-now --state delayed"} {
 			s.publish("good", customer, cap.WithHeader("cap-corr-id", customer), cap.WithDelay(time.Hour))
