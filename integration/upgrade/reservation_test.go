@@ -33,12 +33,15 @@ func testReservationRollout(t *testing.T, d *deployment, oldProgram, _ string) {
 
 	behind := service.Event{Name: "behind", Key: failed.Key}
 	beside := service.Event{Name: "beside", Key: "other"}
+	wantKeyBlocked := func() {
+		old.do("publish", behind, beside)
+		old.await(beside.Name, func(h format3.History) bool { return h.Message.State == operator.Succeeded })
+		wantOneEffectEach(t, []service.Event{beside}, d.readEffects())
+	}
 	store := d.metadata.(storage.Storage)
 	op, err := operator.New(faultstore.Wrap(store, faultstore.Hooks{
 		EndReservation: func(ctx context.Context, r storage.Reservation, requeue []storage.ID) ([]storage.ID, error) {
-			old.do("publish", behind, beside)
-			old.await(beside.Name, func(h format3.History) bool { return h.Message.State == operator.Succeeded })
-			wantOneEffectEach(t, []service.Event{beside}, d.readEffects())
+			wantKeyBlocked()
 			return store.EndReservation(ctx, r, requeue)
 		},
 	}), operator.Config{})
