@@ -10,7 +10,6 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/loan"
-	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
 // server is what the tracker knows of deadlocks that a trigger or routine of MariaDB can hide.
@@ -39,24 +38,11 @@ func (t *Tracker) inspectServer(ctx context.Context) (found server, err error) {
 // audit is for a server that misses rollbacks.
 func (t *Tracker) audit(ctx context.Context, on mysqltx.Querier) (server, error) {
 	code, err := mysqltx.FindCodeThatHides(ctx, on)
-	found := server{missesRollbacks: true, codeThatHides: code.Name}
+	found := server{missesRollbacks: true, codeThatHides: code}
 	if err == nil {
 		t.found.server.Store(&found)
 	}
 	return found, err
-}
-
-// refuseCodeThatHides repeats the audit before it refuses, because the code may have been corrected.
-func (t *Tracker) refuseCodeThatHides(ctx context.Context, on mysqltx.Querier, where, alternative string) error {
-	if known := t.found.server.Load(); known == nil || known.codeThatHides == "" {
-		return nil
-	}
-	found, err := t.audit(ctx, on)
-	if err != nil || found.codeThatHides == "" {
-		return err
-	}
-	return fmt.Errorf("a DO statement in %s can hide a deadlock, after which MariaDB commits writes without their key %s; "+
-		"write SET @result = f() instead of DO f(), or %s", found.codeThatHides, where, alternative)
 }
 
 // checkCallersTx refuses a transaction that the application has begun on the plain pool.
@@ -64,24 +50,16 @@ func (t *Tracker) checkCallersTx(ctx context.Context, tx *gorm.DB, c gorm.ConnPo
 	if known := t.found.server.Load(); known == nil || known.codeThatHides == "" {
 		return nil
 	}
-	plain, ok := c.(*sql.Tx)
-	if !ok || txsession.Owned(plain) != nil || isOwnTx(ctx, c) {
+	_, plain := c.(*sql.Tx)
+	if pool, _ := tx.DB(); !plain || ctxtx.FollowsContext(pool) {
 		return nil
 	}
-	if pool, _ := tx.DB(); ctxtx.FollowsContext(pool) {
-		return nil
+	found, err := t.audit(ctx, c) // the code may have been corrected
+	if err != nil || found.codeThatHides == "" {
+		return err
 	}
-	return t.refuseCodeThatHides(ctx, c, "in a transaction that the application has begun on its own pool", "begin it with Bus.JoinTx or on ContextDB")
-}
-
-// isOwnTx reports whether a running Once has begun the transaction.
-func isOwnTx(ctx context.Context, c gorm.ConnPool) bool {
-	for r := runningIn(ctx); r != nil; r = r.outer {
-		if own, _ := txOf(r.tx); r.call == nil && own == c {
-			return true
-		}
-	}
-	return false
+	return fmt.Errorf("a DO statement in %s can hide a deadlock, after which MariaDB commits writes without their key in a transaction that the "+
+		"application has begun on its own pool; write SET @result = f() instead of DO f(), or begin it with Bus.JoinTx or on ContextDB", found.codeThatHides)
 }
 
 // missesRollbacks reports whether the server can end a transaction without an error, on a pool that does not watch for that.
@@ -91,8 +69,8 @@ func (t *Tracker) missesRollbacks(ctx context.Context) (mariaDB bool, err error)
 			return false, err
 		}
 	}
-	err = t.pool.QueryRowContext(ctx, "SELECT 0 /*M! + 1 */ LIMIT 1").Scan(&mariaDB) // only MariaDB executes that comment
-	return mariaDB, err
+	err = t.found.prober.LearnServer(ctx, t.pool)
+	return t.found.prober.IsMariaDB(), err
 }
 
 // isWatched reports whether the pool is from mysql.Open.

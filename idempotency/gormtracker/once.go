@@ -14,7 +14,6 @@ import (
 	"github.com/capbus/gocap/internal/bridge/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
-	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/internal/util/await"
 )
 
@@ -54,29 +53,22 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 	if _, err := t.table(ctx, t.pool); err != nil { // before the transaction takes a connection
 		return err
 	}
-	tx, ended, err := t.begin(ctx)
+	tx, err := t.begin(ctx)
 	if err != nil {
-		return err
-	}
-	c, err := txOf(tx)
-	if err != nil {
-		ended(err)
 		return err
 	}
 	committing := false
 	defer func() {
 		if !committing {
-			ended(await.Error(ctx, replyGrace, c.Rollback))
+			_ = await.Error(ctx, replyGrace, func() error { return tx.Rollback(ctx) }) // the error that has caused it is returned
 		}
 	}()
 	inOnce := func(ctx context.Context) error { return ctxtx.CallInOnce(ctx, fn) }
-	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctxtx.InOnce(ctx), tx, nil, hash, inOnce) }); err != nil {
+	if err := t.run(ctxtx.InOnce(ctx), tx.db, nil, hash, inOnce); err != nil {
 		return err
 	}
 	committing = true
-	err = await.Error(ctx, replyGrace, func() error { return tx.Commit().Error })
-	ended(err)
-	return t.unlessCancelled(ctx, err)
+	return t.unlessCancelled(ctx, await.Error(ctx, replyGrace, func() error { return tx.Commit(ctx) }))
 }
 
 // asMade returns fn's error as fn made it, and others with the operation.
@@ -157,7 +149,6 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 		}
 		failed := t.undo(ctx, c, savepoint(hash))
 		if call.end() {
-			txsession.NoteRollback(c)
 			_ = await.Error(ctx, replyGrace, c.Rollback) // whatever it returns, a commit now fails
 			failed = errOverlap
 		}

@@ -10,6 +10,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/nativetx"
 )
@@ -29,6 +30,7 @@ type foundTable struct {
 	differs   atomic.Bool               // from what Migrate has verified
 
 	server atomic.Pointer[server] // nil until it has been inspected
+	prober mysqltx.Prober
 }
 
 // table returns the statements to run on c. They name the schema, so that a search_path or

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,8 +14,8 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -22,14 +23,19 @@ import (
 
 // proxySQL models one habit of ProxySQL. It answers SET TRANSACTION with OK, sends it before the next
 // statement, and drops the connection if the server refuses it. It also counts the client's round trips.
-type proxySQL struct{ trips, autocommitChanges atomic.Int64 }
+type proxySQL struct {
+	trips atomic.Int64
+	// compoundReply, if set, is its own answer to a compound statement, which another proxy may not understand.
+	compoundReply atomic.Pointer[string]
+}
 
 // Parts of MySQL's protocol.
 const (
-	headerSize     = 4
-	closeStatement = 0x19 // the command has no reply
-	errorReply     = 0xff
-	okPacket       = "\x07\x00\x00\x01\x00\x00\x00\x02\x00\x00\x00"
+	headerSize        = 4
+	closeStatement    = 0x19 // the command has no reply
+	errorReply        = 0xff
+	syntaxErrorPacket = "\x09\x00\x00\x01\xff\x28\x04#42000"
+	okPacket          = "\x07\x00\x00\x01\x00\x00\x00\x02\x00\x00\x00"
 )
 
 func readPacket(from io.Reader) ([]byte, error) {
@@ -76,8 +82,9 @@ func (p *proxySQL) forwardRequests(client, server net.Conn, intercepts *atomic.B
 		if !bytes.HasPrefix(command, []byte{closeStatement}) {
 			p.trips.Add(1)
 		}
-		if bytes.HasPrefix(command, []byte("\x03SET autocommit")) {
-			p.autocommitChanges.Add(1)
+		if reply := p.compoundReply.Load(); reply != nil && bytes.HasPrefix(command, []byte("\x03BEGIN NOT ATOMIC")) {
+			_, _ = io.WriteString(client, *reply)
+			continue
 		}
 		if bytes.HasPrefix(command, []byte("\x03SET TRANSACTION")) {
 			deferred = request
@@ -145,7 +152,7 @@ func TestHandlerToleratesADuplicateBehindProxySQL(t *testing.T) {
 			if db.WithContext(ctx).Create(&invoice{ID: 1}).Error == nil {
 				t.Error("the duplicate was inserted")
 			}
-			// The pool of Open sets its deferred guard before this statement, inside the repository's savepoint.
+			// gocap sets a savepoint of its own before this statement, inside the repository's.
 			return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 				return errors.Join(tx.Exec("SET SESSION sql_notes = 1").Error, tx.Create(&invoice{ID: 2}).Error)
 			})
@@ -231,9 +238,6 @@ func TestEachFurtherPublishOfInTxSendsOnlyItsInsert(t *testing.T) {
 		if p.ownPool {
 			want++ // the insert is prepared
 		}
-		if p.ownPool && !harness.Mentions(harness.Strings(t, p.store.DB(), "SELECT VERSION()"), "MariaDB") {
-			want += 2 // the probe
-		}
 		bus := harness.NewBus(t, p.store, newQueue())
 		harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
 			harness.Must(t, bus.Publish(ctx, tx, "order", 1))
@@ -248,31 +252,52 @@ func TestEachFurtherPublishOfInTxSendsOnlyItsInsert(t *testing.T) {
 	})
 }
 
-func TestPublishWithoutATransactionKeepsAutocommitOn(t *testing.T) {
+func TestRoundTripsOfAHandlersTransaction(t *testing.T) {
 	t.Parallel()
 	behindProxySQL(t, func(t *testing.T, p *proxied) {
 		t.Helper()
-		bus := harness.NewBus(t, p.store, newQueue())
-		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "order", 1))
-		if n := p.autocommitChanges.Load(); n != 0 {
-			t.Errorf("%d changes of autocommit, want none", n)
+		db := p.store.ContextDB()
+		want := int64(4) // the begin, two inserts and COMMIT
+		if p.ownPool {
+			want += 2 // both inserts are prepared
+		}
+		if p.ownPool && !harness.Mentions(harness.Strings(t, db, "SELECT VERSION()"), "MariaDB") {
+			want++ // SET TRANSACTION
+		}
+		var trips []int64
+		for range 10 { // the pool may open or check a connection in any of them
+			p.trips.Store(0)
+			tx, err := p.store.Begin(commitguard.ForHandler(t.Context()))
+			harness.Must(t, err)
+			in := db.WithContext(cap.ContextWithTx(t.Context(), tx.Value()))
+			harness.Must(t, errors.Join(in.Create(&invoice{Cents: 1}).Error, in.Create(&invoice{Cents: 2}).Error, tx.Commit()))
+			trips = append(trips, p.trips.Load())
+		}
+		if slices.Min(trips) != want {
+			t.Errorf("round trips: %v, want %d", trips, want)
 		}
 	})
 }
 
-func TestTrackerTurnsAutocommitOffOnlyOnAnOwnMariaDBPool(t *testing.T) {
+func TestProxyThatDoesNotUnderstandACompoundStatement(t *testing.T) {
 	t.Parallel()
-	behindProxySQL(t, func(t *testing.T, p *proxied) {
-		t.Helper()
-		var want int64
-		if p.ownPool && harness.Mentions(harness.Strings(t, p.store.DB(), "SELECT VERSION()"), "MariaDB") {
-			want = 2
-		}
-		tracker := gormtracker.New(p.store.DB(), gormtracker.Config{})
-		harness.Must(t, tracker.Migrate(t.Context()))
-		harness.Must(t, tracker.Once(t.Context(), "key", func(context.Context) error { return nil }))
-		if got := p.autocommitChanges.Load(); got != want {
-			t.Errorf("%d changes of autocommit, want %d", got, want)
-		}
-	})
+	for name, reply := range map[string]string{"it refuses": syntaxErrorPacket, "it only answers": okPacket} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			behindProxySQL(t, func(t *testing.T, p *proxied) {
+				t.Helper()
+				p.compoundReply.Store(&reply)
+				bus := harness.NewBus(t, p.store, newQueue())
+				for _, result := range []error{harness.ErrRollback, nil} {
+					err := bus.JoinTx(t.Context(), func(_ context.Context, tx cap.Tx) error {
+						return errors.Join(tx.(*gorm.DB).Create(&invoice{Cents: 1}).Error, result)
+					})
+					if !errors.Is(err, result) {
+						t.Errorf("got %v, want %v", err, result)
+					}
+				}
+				wantRows(t, p.store.DB(), "invoices", 1)
+			})
+		})
+	}
 }

@@ -166,5 +166,5 @@ func TestMongoDBRepository(t *testing.T) {
 			t.Errorf("%s: %d items (%v), want %d", topic, n, err, i+1)
 		}
 	}
-	(&site{T: t}).refused("commit", errors.New(testwait.Receive(t, "the failure", failures)), endedItself)
+	(&site{T: t}).refused("commit", errors.New(testwait.Receive(t, "the failure", failures)), "ended the inbox transaction itself")
 }

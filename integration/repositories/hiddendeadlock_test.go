@@ -164,14 +164,10 @@ func TestHandlerIsRepeatedWholeAfterAHiddenDeadlock(t *testing.T) {
 	})
 }
 
-// Only the pool of mysql.Open sees the statements that bypass the context's transaction.
+// Only the pool of mysql.Open sees the statements of a transaction that the application has begun on it.
 func TestHiddenDeadlockOnThePlainTransactionFailsItsCommit(t *testing.T) {
 	t.Parallel()
 	eachHidingSite(t, func(s *site) {
-		want := storage.ErrTxDone
-		if s.kind == "mariadb" {
-			want = storage.ErrConflict
-		}
 		err := s.bus.InTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
 			if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
 				return err
@@ -182,8 +178,8 @@ func TestHiddenDeadlockOnThePlainTransactionFailsItsCommit(t *testing.T) {
 			}
 			return insert(ctx, on, 3)
 		})
-		if !errors.Is(err, want) && !s.store.IsConflict(err) {
-			s.Errorf("got %v, want %v", err, want)
+		if !errors.Is(err, storage.ErrConflict) && !s.store.IsConflict(err) {
+			s.Errorf("got %v, want a conflict", err)
 		}
 		s.expect("InTx", "")
 		if s.kind != "mariadb" {
@@ -224,54 +220,6 @@ func TestHandlerOnThePlainTransactionIsRepeatedWhole(t *testing.T) {
 	})
 }
 
-// A connection that returned to the pool without autocommit would lose the application's next writes.
-func TestPoolKeepsAutocommitHoweverATransactionEnds(t *testing.T) {
-	t.Parallel()
-	eachHidingSite(t, func(s *site) {
-		pool, err := s.store.DB().DB()
-		harness.Must(s.T, err)
-		for name, end := range map[string]func(tx *gorm.DB, cancel func()) error{
-			"a commit":         func(*gorm.DB, func()) error { return nil },
-			"an error":         func(*gorm.DB, func()) error { return errPlanned },
-			"its own rollback": func(tx *gorm.DB, _ func()) error { return tx.Rollback().Error },
-			"a cancellation": func(_ *gorm.DB, cancel func()) error {
-				cancel()
-				return nil
-			},
-		} {
-			ctx, cancel := context.WithCancel(s.Context())
-			err := s.bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
-				harness.Must(s.T, insert(ctx, tx.(*gorm.DB).Statement.ConnPool, 1))
-				return end(tx.(*gorm.DB), cancel)
-			})
-			cancel()
-			s.wantAutocommit(name, pool, pool.Stats().Idle)
-			if name != "a commit" {
-				s.expect(name, "")
-				continue
-			}
-			harness.Must(s.T, err)
-			s.expect(name, "", 1)
-		}
-	})
-}
-
-// wantAutocommit checks n different connections of the pool.
-func (s *site) wantAutocommit(name string, pool *sql.DB, n int) {
-	if n == 0 {
-		return
-	}
-	conn, err := pool.Conn(s.Context())
-	harness.Must(s.T, err)
-	defer func() { harness.Must(s.T, conn.Close()) }()
-	var on bool
-	harness.Must(s.T, conn.QueryRowContext(s.Context(), "SELECT @@autocommit").Scan(&on))
-	if !on {
-		s.Errorf("after %s, the pool has a connection without autocommit", name)
-	}
-	s.wantAutocommit(name, pool, n-1)
-}
-
 // indirectInserts insert item 2 with words that do not show whether they can commit.
 func (s *site) indirectInserts() []string {
 	harness.Must(s.T, s.gorm.Exec("CREATE PROCEDURE place() INSERT INTO items VALUES (2)").Error)
@@ -308,9 +256,9 @@ func TestHiddenDeadlockInAProcedureFailsTheWholeTransaction(t *testing.T) {
 				plain := func(ctx context.Context, tx cap.Tx) error { return order(ctx, tx, tx.(*gorm.DB).Statement.ConnPool) }
 				errs := map[string]error{
 					"JoinTx": s.bus.JoinTx(s.Context(), func(ctx context.Context, tx cap.Tx) error { return order(ctx, tx, s.sql) }),
+					"InTx":   s.bus.InTx(s.Context(), plain),
 				}
 				if s.kind == "mariadb" {
-					errs["InTx"] = s.bus.InTx(s.Context(), plain)
 					errs["the application's transaction"] = s.store.DB().Transaction(func(tx *gorm.DB) error { return plain(s.Context(), tx) })
 				}
 				for name, err := range errs {
@@ -359,29 +307,10 @@ func TestHiddenDeadlockWithoutAutocommitFailsTheCommit(t *testing.T) {
 				}
 				return s.runLosingDeadlock(ctx, on, statement, false)
 			})
-			if !errors.Is(err, storage.ErrTxDone) && !errors.Is(err, storage.ErrConflict) {
+			if !errors.Is(err, storage.ErrTxDone) && !s.store.IsConflict(err) {
 				s.Errorf("%s: %v, want ErrTxDone or a conflict", statement, err)
 			}
 		}
-	})
-}
-
-// Only the pool of mysql.Open can tell DDL from a hidden deadlock.
-func TestInTxThatEndsWithDDL(t *testing.T) {
-	t.Parallel()
-	eachHidingSite(t, func(s *site) {
-		err := s.bus.InTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
-			if err := s.bus.Publish(ctx, tx, "insert", 9); err != nil {
-				return err
-			}
-			return tx.(*gorm.DB).Exec("CREATE TABLE tenant1 (n int)").Error
-		})
-		if s.kind == "mariadb" {
-			harness.Must(s.T, err)
-		} else {
-			s.refused("the commit", err, "may be committed")
-		}
-		s.expect("InTx", "", 9) // the bus does not poll, so it has sent the message because of the commit
 	})
 }
 

@@ -52,13 +52,13 @@ func TestWriteAfterADeadlock(t *testing.T) {
 	}, "postgres", "pgx", "mariadb", "own mariadb")
 }
 
-// A lock timeout does the same if the server has innodb_rollback_on_timeout.
+// The procedure might have committed before its error.
 func TestWriteAfterARollbackByTheServer(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(s *site) {
 		harness.Must(s.T, s.gorm.Exec("CREATE PROCEDURE give_up() BEGIN ROLLBACK; SIGNAL SQLSTATE '45000'; END").Error)
 		s.start()
-		s.fails("procedure", "rolled it back", func(ctx context.Context) error {
+		s.fails("procedure", "may be committed", func(ctx context.Context) error {
 			_, _ = s.sql.ExecContext(ctx, "CALL give_up()")
 			return insert(ctx, s.sql, 1)
 		})

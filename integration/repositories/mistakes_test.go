@@ -12,15 +12,13 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
-const (
-	refusedCommit = "return nil to commit"
-	endedItself   = "ended the inbox transaction itself"
-)
+const refusedCommit = "return nil to commit"
 
 func TestHandlerThatEndsItsTransaction(t *testing.T) {
 	t.Parallel()
@@ -39,17 +37,17 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 			harness.Subscribe("gorm", gormstore.Handle(func(_ context.Context, tx *gorm.DB, _ int) error {
 				return errors.Join(tx.Create(&item{next()}).Error, tx.Commit().Error)
 			}), twice),
-			harness.Subscribe("shared", ending(func(tx *sql.Tx, _ int) error {
-				if calls.Load()%3 == 0 {
-					return tx.Commit()
-				}
-				return nil
-			}), twice, subscribe.SharedTx(8), subscribe.Concurrency(1)),
+			harness.Subscribe("shared", commit, twice, subscribe.SharedTx(8), subscribe.Concurrency(1)),
 			subscribe.ToBatch("batch", func(ctx context.Context, _ []int) error { return commit(ctx, 0) }, subscribe.Batch(3, time.Hour), twice),
 			harness.Subscribe("statement", ending(func(tx *sql.Tx, _ int) error {
 				_, err := tx.Exec("COMMIT")
 				return err
 			}), twice),
+			harness.Subscribe("ignored", ending(func(tx *sql.Tx, _ int) error {
+				_, _ = tx.Exec("ROLLBACK")
+				return nil
+			}), twice),
+			harness.Subscribe("failing", ending(func(tx *sql.Tx, _ int) error { return errors.Join(tx.Commit(), errPlanned) }), twice),
 			harness.Subscribe("error", ending(func(tx *sql.Tx, _ int) error {
 				if calls.Load() == 1 {
 					return errors.Join(tx.Rollback(), errPlanned)
@@ -62,20 +60,54 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 			s.publish("", topic, upTo(messages)...)
 			s.expect(topic, failure, items...)
 		}
-		if strings.HasPrefix(s.kind, "own") {
-			try("sql", 1, endedItself, 1)
-			try("shared", 8, endedItself, upTo(8)...)
-			try("batch", 3, endedItself, 1)
-			try("gorm", 1, endedItself, 1)
-		} else {
-			try("sql", 1, refusedCommit)
+		for _, topic := range []string{"sql", "gorm", "statement", "ignored", "failing"} {
+			try(topic, 1, refusedCommit)
 		}
-		try("gorm", 1, refusedCommit)
+		try("shared", 8, refusedCommit)
+		try("batch", 3, refusedCommit)
 		try("error", 1, "", 2)
-		if s.kind != "own mariadb" { // there it looks like an ignored deadlock, which is retried
-			try("statement", 1, endedItself, 1)
+
+		s.refused("JoinTx", s.bus.JoinTx(s.Context(), func(ctx context.Context, tx cap.Tx) error {
+			harness.Must(s.T, insert(ctx, s.sql, 1))
+			tx.(*gorm.DB).Commit()
+			return nil
+		}), refusedCommit)
+		tracker := gormtracker.New(s.store.DB(), gormtracker.Config{})
+		harness.Must(s.T, tracker.Migrate(s.Context()))
+		for range 2 { // the second call shows that no key has stayed
+			s.refused("Once", tracker.Once(s.Context(), "key", func(ctx context.Context) error {
+				tx, _ := gormtracker.TxFromContext(ctx)
+				harness.Must(s.T, tx.Create(&item{1}).Error)
+				tx.Exec("COMMIT")
+				return nil
+			}), refusedCommit)
 		}
-	}, "sqlite", "postgres", "mariadb", "own pq", "own mariadb", "own wrapper")
+		s.expect("JoinTx and Once", "")
+	}, "sqlite", "postgres", "mariadb", "own sqlite", "own pgx", "own pq", "own mariadb", "own wrapper")
+}
+
+func TestWriteThroughThePlainPoolIsLoggedWithoutContextDB(t *testing.T) {
+	t.Parallel()
+	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
+		s := &site{T: t, kind: kind, store: storeOn(t, dialectorOf(t, kind, harness.NewDSN(t, kind)))}
+		t.Cleanup(func() { harness.Must(t, s.store.Close()) })
+		db := s.store.DB()
+		harness.Must(t, db.Exec("CREATE TABLE items (n integer PRIMARY KEY)").Error)
+		s.start()
+		s.commits("correct", withTx(func(_ context.Context, tx *gorm.DB) error {
+			return errors.Join(tx.Create(&item{1}).Error, tx.Session(&gorm.Session{PrepareStmt: true}).Create(&item{2}).Error)
+		}), 1, 2)
+		if log := s.log.String(); strings.Contains(log, "plain pool") {
+			t.Errorf("a correct handler gets the warning:\n%s", log)
+		}
+		s.commits("deletes and inserts", func(ctx context.Context) error {
+			return errors.Join(db.WithContext(ctx).Delete(&item{}, "n = 1").Error, db.WithContext(ctx).Create(&item{1}).Error)
+		}, 1)
+		if log := s.log.String(); !strings.Contains(log, "wrote through the plain pool") || !strings.Contains(log, "mistakes_test.go:") {
+			t.Errorf("want the warning with its line:\n%s", log)
+		}
+	})
 }
 
 func TestEscapesAreLoggedAfterAFailure(t *testing.T) {

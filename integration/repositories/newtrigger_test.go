@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"gorm.io/gorm"
 
@@ -43,9 +44,8 @@ func (s *site) failAfterANewTriggersDeadlock(last failure) {
 		if calls.Add(1) > 1 {
 			return insert(ctx, tx, 3)
 		}
-		if err := errors.Join(s.insertLosingDeadlock(ctx, tx), insert(ctx, tx, 3)); err != nil {
-			return err
-		}
+		s.refused("the insert", s.insertLosingDeadlock(ctx, tx), "deadlock")
+		s.refused("the next write", insert(ctx, tx, 3), "deadlock")
 		return last(ctx, s, tx)
 	})
 	s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
@@ -55,14 +55,10 @@ func TestHandlerIsRepeatedWholeHoweverItEndsAfterANewTriggersDeadlock(t *testing
 	t.Parallel()
 	ends := failures()
 	ends["a success"] = func(context.Context, *site, *sql.Tx) error { return nil }
-	ends["a lost connection, as in a crash"] = func(ctx context.Context, _ *site, tx *sql.Tx) error {
-		_, err := tx.ExecContext(ctx, "KILL CONNECTION_ID()")
-		return err
-	}
 	for name, last := range ends {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for _, s := range []*site{newSite(t, "own mariadb"), newOpaqueSite(t)} {
+			for _, s := range append(wrappedSites(t), newSite(t, "own mariadb"), newOpaqueSite(t)) {
 				s.failAfterANewTriggersDeadlock(last)
 				s.expect(s.kind, "", 3)
 			}
@@ -79,9 +75,9 @@ func TestInTxCommitsNothingAfterANewTriggersDeadlock(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			err := s.bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 				on := tx.(*gorm.DB).Statement.ConnPool
-				harness.Must(t, s.insertLosingDeadlock(ctx, on))
-				s.refused("a publish after the deadlock", s.bus.Publish(ctx, tx, "insert", 9), "the server has ended it")
-				harness.Must(t, insert(ctx, on, 3))
+				s.refused("the insert", s.insertLosingDeadlock(ctx, on), "deadlock")
+				s.refused("a publish after the deadlock", s.bus.Publish(ctx, tx, "insert", 9), "deadlock")
+				s.refused("a write after it", insert(ctx, on, 3), "deadlock")
 				if errors.Is(want, context.Canceled) {
 					cancel()
 				}
@@ -96,7 +92,7 @@ func TestInTxCommitsNothingAfterANewTriggersDeadlock(t *testing.T) {
 	}
 }
 
-// The driver's status does not show a deadlock that was reported, so the publish runs in a second transaction.
+// The driver's status does not show a deadlock that was reported.
 func TestInTxSendsNoPhantomAfterAnIgnoredDeadlock(t *testing.T) {
 	t.Parallel()
 	eachHidingSite(t, func(s *site) {
@@ -120,30 +116,39 @@ func TestNothingCommitsAfterADeadlockThatIsHiddenBehindTheOutcomes(t *testing.T)
 	s := newSite(t, "own mariadb")
 	s.start()
 	s.addHidingTriggers()
-	tx, err := s.store.Begin(t.Context())
+	harness.Stop(t, s.bus)
+	s.bus = harness.NewBus(t, s.store, nil)
+	ctx := t.Context()
+	harness.Must(t, s.gorm.Exec("CREATE TRIGGER reserves_last AFTER UPDATE ON cap_received FOR EACH ROW DO reserve()").Error)
+	member, err := s.store.Join(ctx, storage.Instance{Box: storage.Inbox, Lease: harness.Never})
 	harness.Must(t, err)
-	defer func() { harness.Must(t, tx.Rollback()) }()
-	member, err := s.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Lease: harness.Never})
+	row := &storage.Record{ID: storage.ID{1}, MessageID: "1", Topic: "run", Group: "g", Subscriber: "run"}
+	_, err = member.Accept(ctx, row)
 	harness.Must(t, err)
-	harness.Must(t, s.store.SettleBatch(t.Context(), tx, member, nil))
-	on := tx.Value().(*gorm.DB).Statement.ConnPool
-	harness.Must(t, errors.Join(s.insertLosingDeadlock(t.Context(), on), insert(t.Context(), on, 3)))
-	if err := tx.Commit(); !errors.Is(err, storage.ErrTxDone) {
-		t.Errorf("the commit: %v, want ErrTxDone", err)
+	tx, err := s.store.Begin(ctx)
+	harness.Must(t, err)
+	err = s.losingDeadlock(ctx, poolOf(tx.Value()), func() error {
+		return tx.Settle(ctx, member, storage.Outcome{ID: row.ID, Kind: storage.Succeed, After: time.Hour})
+	})
+	if !errors.Is(err, storage.ErrConflict) {
+		t.Errorf("the outcome: %v, want a conflict", err)
 	}
-	s.expect("the commit", "")
-	harness.Must(t, member.Leave(t.Context()))
+	s.refused("a publish", s.bus.Publish(ctx, tx.Value(), "insert", 9), "deadlock")
+	s.refused("the commit", tx.Commit(), "deadlock")
+	if n := harness.Int(t, s.gorm, "SELECT (SELECT count(*) FROM cap_published) + (SELECT count(*) FROM cap_received WHERE status = ?)", int(storage.Succeeded)); n != 0 {
+		t.Errorf("%d rows are committed", n)
+	}
+	harness.Must(t, member.Leave(ctx))
 }
 
 func TestTrackerRepeatsNoWriteAfterAHiddenDeadlock(t *testing.T) {
 	t.Parallel()
 	eachHidingSite(t, func(s *site) {
-		pool, err := s.store.DB().DB()
-		harness.Must(s.T, err)
 		for name, db := range map[string]*gorm.DB{
 			"the plain pool":      s.store.DB(),
 			"prepared statements": s.store.DB().Session(&gorm.Session{PrepareStmt: true}),
 			"ContextDB":           s.gorm,
+			"a wrapper":           s.behindWrapper().store.DB(),
 		} {
 			tracker := gormtracker.New(db, gormtracker.Config{})
 			harness.Must(s.T, tracker.Migrate(s.Context()))
@@ -159,7 +164,6 @@ func TestTrackerRepeatsNoWriteAfterAHiddenDeadlock(t *testing.T) {
 			s.expect(name, "")
 			harness.Must(s.T, once(func(ctx context.Context, on execer) error { return insert(ctx, on, 1) }))
 			s.expect(name, "", 1, 3)
-			s.wantAutocommit(name, pool, pool.Stats().Idle)
 		}
 	})
 }

@@ -15,7 +15,10 @@ import (
 )
 
 // wrappingPlugin hides the pool of each statement in a wrapper, as plugins that add comments or metrics do.
-type wrappingPlugin struct{ statements atomic.Int64 }
+type wrappingPlugin struct {
+	statements atomic.Int64
+	commits    bool // see committingPool
+}
 
 type countingPool struct {
 	gorm.ConnPool
@@ -39,6 +42,9 @@ func (*wrappingPlugin) Name() string { return "wrapping" }
 
 func (p *wrappingPlugin) Initialize(db *gorm.DB) error {
 	wrap := func(db *gorm.DB) { db.Statement.ConnPool = countingPool{db.Statement.ConnPool, p} }
+	if p.commits {
+		wrap = func(db *gorm.DB) { db.Statement.ConnPool = committingPool{countingPool{db.Statement.ConnPool, p}} }
+	}
 	c := db.Callback()
 	return errors.Join(
 		c.Create().Before("*").Register("wrap", wrap), c.Update().Before("*").Register("wrap", wrap),
@@ -109,4 +115,44 @@ func TestPluginThatWrapsThePoolBesideDBResolver(t *testing.T) {
 			})
 		}
 	}
+}
+
+// committingPool has the methods of a transaction too, as that of gorm's sharding plugin does.
+type committingPool struct{ countingPool }
+
+func (committingPool) Commit() error   { return nil }
+func (committingPool) Rollback() error { return nil }
+
+func TestPluginThatHidesAStatementCacheOrASource(t *testing.T) {
+	t.Parallel()
+	caching := &gorm.Session{PrepareStmt: true, SkipDefaultTransaction: true}
+	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
+		newSite := func(before, after gorm.Plugin) *site {
+			dsn := harness.NewDSN(t, kind)
+			store := harness.OpenStore(t, kind, dsn, 10)
+			harness.Must(t, store.DB().Exec("CREATE TABLE items (n integer PRIMARY KEY)").Error)
+			harness.Must(t, creating(9)(store.DB().Session(caching))) // the cache now has a statement of the plain pool
+			if after == nil {
+				harness.Must(t, store.DB().Use(dbresolver.Register(dbresolver.Config{Sources: []gorm.Dialector{dialectorOf(t, kind, dsn)}})))
+				harness.Must(t, store.DB().Use(before))
+			}
+			s := &site{T: t, kind: kind, store: store, sql: store.ContextSQLDB(), gorm: store.ContextDB()}
+			if after != nil {
+				harness.Must(t, store.DB().Use(after))
+			}
+			s.start()
+			return s
+		}
+		for _, plugin := range []*wrappingPlugin{{}, {commits: true}} {
+			s := newSite(plugin, nil)
+			s.commits("PrepareStmt", func(ctx context.Context) error { return creating(1)(s.gorm.Session(caching).WithContext(ctx)) }, 1, 9)
+			s.commits("a clause before the context", func(ctx context.Context) error {
+				return s.gorm.Clauses(dbresolver.Write).WithContext(ctx).Exec("INSERT INTO items VALUES (1)").Error
+			}, 1)
+		}
+		s := newSite(nil, &wrappingPlugin{})
+		s.handle("run", failingOnce(func(ctx context.Context) error { return creating(1)(s.gorm.Session(caching).WithContext(ctx)) }))
+		s.expect("a plugin after ContextDB", "add the plugin before", 9)
+	})
 }

@@ -22,11 +22,11 @@ import (
 // This file tests handlers behind real proxies.
 
 func proxiedKinds() []string {
-	kinds := []string{"tapped exec pgpool", "tapped cache_statement pgpool", "tapped exec pgbouncer pipelined"}
+	kinds := []string{"tapped exec pgpool", "tapped cache_statement pgpool", "tapped exec pgbouncer pipelined", "own pgx pgbouncer", "own pgx pgpool"}
 	if !testenv.IsFull() {
 		return kinds
 	}
-	return append(kinds,
+	return append(kinds, "own pq pgbouncer", "own pq pgpool",
 		"tapped prepared pgpool", "tapped cache_describe pgpool", "tapped describe_exec pgpool", "tapped simple_protocol pgpool",
 		"tapped pgx pgpool", "tapped pgx pgpool unpipelined", "tapped exec pgpool unpipelined", "tapped exec pgbouncer", "tapped simple_protocol pgbouncer pipelined")
 }

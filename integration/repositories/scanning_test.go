@@ -289,7 +289,7 @@ func TestDeadlockAtALaterRowEndsTheTransaction(t *testing.T) {
 	handle := gormstore.Handle(func(_ context.Context, tx *gorm.DB, _ int) error {
 		var numbers []int
 		s.refused("read", tx.Raw("SELECT only_one(n) FROM (SELECT 1 AS n UNION ALL SELECT 2) AS t").Scan(&numbers).Error, "1213")
-		s.refused("write after it", tx.Create(&item{1}).Error, "by the server")
+		s.refused("write after it", tx.Create(&item{1}).Error, "transaction conflict")
 		return errPlanned
 	})
 	s.fails("ignored", "planned", func(ctx context.Context) error { return handle(ctx, 0) })

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	gormsqlite "github.com/libtnb/sqlite"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
@@ -353,4 +355,33 @@ func TestDBResolverNeedsNoPrivilegeOnPgSettings(t *testing.T) {
 	asRole.User = url.UserPassword(role, "secret")
 	s := siteWithSources(t, "postgres", asRole.String(), asRole.String())
 	s.commits("a write", func(ctx context.Context) error { return creating(1)(s.gorm.WithContext(ctx)) }, 1)
+}
+
+func TestDBResolverWithASourceOnAnotherServer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for kind, start := range map[string]func(t *testing.T) string{
+		"postgres": func(t *testing.T) string {
+			t.Helper()
+			return testenv.StartPostgres(t, "fsync=off").DSN
+		},
+		"mariadb": func(t *testing.T) string {
+			t.Helper()
+			dsn := testenv.StartMariaDB(t).DSN
+			cfg, err := mysqldriver.ParseDSN(dsn)
+			harness.Must(t, err)
+			db, err := gorm.Open(dialectorOf(t, "mariadb", dsn), harness.QuietGORM())
+			harness.Must(t, err)
+			harness.Must(t, db.Exec("CREATE DATABASE shop").Error)
+			cfg.DBName = "shop"
+			return cfg.FormatDSN()
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := siteWithSources(t, kind, start(t), start(t))
+			err := s.bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error { return creating(1)(s.gorm.WithContext(ctx)) })
+			s.refused("the same names", err, "another database")
+		})
+	}
 }

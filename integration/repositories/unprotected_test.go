@@ -15,17 +15,14 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
-	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// These tests concern the transactions on the application's MariaDB pool for which autocommit cannot be turned off.
+// These tests concern the transactions on the application's MariaDB pool whose statements gocap does not see.
 
 // publishInOwnTx publishes the insert of an item, in a transaction that gocap has not begun.
 func publishInOwnTx(ctx context.Context, bus *cap.Bus, db *gorm.DB, n int) error {
@@ -79,7 +76,7 @@ func TestUnstartedBusRefusesThatTransactionUnlessLossIsAllowed(t *testing.T) {
 	harness.Must(t, publish(gormstore.Config{AllowLoss: true}))
 }
 
-// behindWrapper returns a site on the same pool, whose store cannot turn autocommit off.
+// behindWrapper returns a site on the same pool, whose store gets no connection of its own.
 func (s *site) behindWrapper() *site {
 	pool, err := s.store.DB().DB()
 	harness.Must(s.T, err)
@@ -94,34 +91,6 @@ func (s *site) behindWrapper() *site {
 func wrappedSites(t *testing.T) []*site {
 	t.Helper()
 	return []*site{newSite(t, "own mariadb").behindWrapper(), newOpaqueSite(t).behindWrapper()}
-}
-
-// startError returns the result of starting a bus on a store, and stops that bus.
-func startError(t *testing.T, store *gormstore.Store) error {
-	t.Helper()
-	bus, err := cap.New(cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: new(subscribe.Registry)})
-	harness.Must(t, err)
-	defer harness.Stop(t, bus)
-	return bus.Start(t.Context())
-}
-
-func TestStartRefusesAReplacedPoolBesideCodeThatHidesDeadlocks(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, "own mariadb").behindWrapper()
-	s.addHidingTriggers()
-	s.refused("Start", startError(t, s.store), "replaces gorm's pool")
-}
-
-func TestTrackerRefusesAReplacedPoolBesideCodeThatHidesDeadlocks(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, "own mariadb").behindWrapper()
-	s.addHidingTriggers()
-	tracker := gormtracker.New(s.store.DB(), gormtracker.Config{})
-	harness.Must(t, tracker.Migrate(t.Context()))
-	once := func() error { return tracker.Once(t.Context(), "key", func(context.Context) error { return nil }) }
-	s.refused("Once", once(), "trigger reserves")
-	s.dropHidingTriggers()
-	harness.Must(t, once())
 }
 
 func (s *site) dropHidingTriggers() {
@@ -147,63 +116,25 @@ func (s *site) asLeastPrivileged() *site {
 	return limited
 }
 
-func TestUnreadableCodeKeepsABusFromStartingOnlyBehindAWrapper(t *testing.T) {
+func TestCodeThatTheUserMayNotReadHidesNoDeadlock(t *testing.T) {
 	t.Parallel()
 	admin := newSite(t, "own mariadb")
 	admin.start() // it creates the tables
 	harness.Stop(t, admin.bus)
-	plain := admin.asLeastPrivileged()
-	s := plain.behindWrapper()
-	s.start()
 	admin.addHidingTriggers()
-
-	harness.Must(t, startError(t, plain.store))
-	s.refused("Check", s.store.Check(t.Context()), "may not read trigger reserves")
-	s.commits("the running bus", func(ctx context.Context) error { return insert(ctx, s.sql, 1) }, 1)
-	s.refused("Start", startError(t, plain.behindWrapper().store), "may not read trigger reserves")
-}
-
-func TestHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, "own mariadb").behindWrapper()
+	s := admin.asLeastPrivileged().behindWrapper()
 	s.start()
-	s.addHidingTriggers()
 	var calls atomic.Int32
 	handler := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ int) error {
 		if calls.Add(1) == 1 {
-			if err := s.insertLosingDeadlock(ctx, tx); err != nil {
-				return err
-			}
+			_ = s.insertLosingDeadlock(ctx, tx)
 		}
 		return insert(ctx, tx, 3)
 	})
-	run := func(ctx context.Context) error { return handler(ctx, 0) }
-
-	s.handle("run", run)
-	s.expect("the first message", "has hidden a deadlock", 3)
-	s.refused("InTx", s.bus.InTx(t.Context(), func(context.Context, cap.Tx) error { return nil }), "trigger reserves")
-
-	s.handle("run", run)
-	testwait.Eventually(t, "the next message is put off", func() bool {
-		return harness.Mentions(harness.Strings(t, s.gorm, "SELECT COALESCE(last_error, '') FROM cap_received"), "trigger reserves")
-	})
-	s.dropHidingTriggers()
-	s.expect("the next message, after the remedy", "", 3)
+	s.handle("run", func(ctx context.Context) error { return handler(ctx, 0) })
+	s.expect("the handler", "", 3)
 	if calls.Load() != 2 {
-		t.Errorf("%d calls, want one for each message", calls.Load())
-	}
-}
-
-func TestFailingHandlerIsNotRepeatedAfterADeadlockThatANewTriggerHides(t *testing.T) {
-	t.Parallel()
-	for name, last := range failures() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			for _, s := range wrappedSites(t) {
-				s.failAfterANewTriggersDeadlock(last)
-				s.expect(s.kind, "has hidden a deadlock", 3)
-			}
-		})
+		t.Errorf("%d calls, want 2", calls.Load())
 	}
 }
 

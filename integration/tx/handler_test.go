@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -354,6 +355,7 @@ func TestHandlerIgnoringDeadlockIsRetried(t *testing.T) {
 	testenv.Slow(t)
 	eachSite(t, databases()[1:], func(t *testing.T, s *site) { // SQLite has one writer, and no deadlocks
 		t.Helper()
+		var calls atomic.Int64
 		s.start(t, memqueue.New(memqueue.Config{}), harness.Subscribe("made.*", s.note), subscribe.Reply("work", func(ctx context.Context, m string) (string, error) {
 			return m, gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, m string) error {
 				if _, err := tx.ExecContext(ctx, "INSERT INTO effects VALUES ('m')"); err != nil {
@@ -362,7 +364,7 @@ func TestHandlerIgnoringDeadlockIsRetried(t *testing.T) {
 				if err := cap.Publish(ctx, nil, "made.nested", m); err != nil {
 					return err
 				}
-				if info, _ := cap.InfoFromContext(ctx); info.Attempt == 1 {
+				if calls.Add(1) == 1 {
 					(&txCase{TB: t, s: s, id: m, n: 1}).deadlock(wrapSQL(tx)) //nolint:contextcheck // bounded by the test
 				}
 				return nil
@@ -370,8 +372,8 @@ func TestHandlerIgnoringDeadlockIsRetried(t *testing.T) {
 		}, subscribe.Group("g")))
 		harness.Must(t, s.bus.Publish(t.Context(), cap.NoTx, "work", "m", cap.WithReplyTo("made.answer")))
 		s.settles(t)
-		if row, n := s.row(t, "work"), s.effects("m"); row != "2 1" || n != 1 {
-			t.Errorf("row %s, %d effects, want success at the second attempt and one", row, n)
+		if row, n := s.row(t, "work"), s.effects("m"); row != "2 0" || n != 1 || calls.Load() != 2 {
+			t.Errorf("row %s, %d effects and %d calls, want one effect, and a repeat that has not counted", row, n, calls.Load())
 		}
 		if made, answers := s.count("cap_published", "name", "made.nested"), s.count("cap_published", "name", "made.answer"); made != 1 || answers != 1 {
 			t.Errorf("%d messages and %d answers, want one of each", made, answers)

@@ -4,8 +4,6 @@ import (
 	"context"
 
 	"gorm.io/gorm"
-
-	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
 // txAborter returns a function that rolls back a *gorm.DB in a transaction, or nil for any other value.
@@ -20,7 +18,6 @@ func txAborter(tx any) func(context.Context) {
 		return nil
 	}
 	return func(context.Context) {
-		txsession.NoteRollback(sessionKey(committer))
 		_ = committer.Rollback() // it cannot commit after an error either
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/sqltx/pool/connlimit"
-	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -82,7 +81,6 @@ func (s *Store) commit(ctx context.Context, tx gorm.TxCommitter) error {
 }
 
 func (s *Store) rollback(ctx context.Context, tx gorm.TxCommitter) error {
-	txsession.NoteRollback(sessionKey(tx))
 	if s.caps.CommitIgnoresContext {
 		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 		defer cancel()

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"sync/atomic"
 
 	"gorm.io/gorm"
 
@@ -17,9 +16,8 @@ import (
 // Handle adapts fn to a handler that runs in the inbox transaction. Its writes through
 // tx, its publishes and the success of its message commit atomically. tx carries ctx.
 //
-// fn returns nil to commit, and an error to roll back. If it calls Commit on a pool from an Open function,
-// the attempt fails and nothing is committed. Another pool cannot refuse that, so the message fails
-// permanently if fn ends the transaction and returns nil; Handle then refuses its later commits.
+// fn returns nil to commit, and an error to roll back. If it calls Commit or Rollback, or runs such a
+// statement, the attempt fails and nothing is committed. On MySQL, tx also refuses DDL, which would commit.
 //
 // The transaction is open while fn runs. On SQLite it blocks all other writes, which
 // fail after BusyTimeout, so keep it to milliseconds; an attempt fails after half of
@@ -32,27 +30,17 @@ func Handle[T any](fn func(ctx context.Context, tx *gorm.DB, msg T) error) func(
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	// Only a handler that has made the mistake gets a wrapper, because programs take the *sql.Tx out of tx.
-	var endsTx atomic.Bool
 	return handlercall.TxWrapper(fn, func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("gormstore: Handle: %w", err)
 		}
-		tx := db.WithContext(ctx)
-		own, begun := ownTxOf(db)
-		if begun && endsTx.Load() {
-			tx.Statement.ConnPool = own.tx.refusing(tx.Statement.ConnPool)
-		}
-		err = fn(ctx, tx, msg)
-		if begun && err == nil && own.tx.EndedByApplication() { //nolint:contextcheck // it does no I/O
-			endsTx.Store(true)
-		}
-		return err
+		return fn(ctx, db.WithContext(ctx), msg)
 	})
 }
 
-// SQLHandle is like Handle, for functions that use a *sql.Tx.
+// SQLHandle is like Handle, for functions that use a *sql.Tx. Its Stmt accepts the statements that were
+// prepared on Store.ContextSQLDB.
 func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) func(context.Context, T) error {
 	if fn == nil {
 		return nil // the subscription reports it

@@ -72,13 +72,13 @@ func TestAutocommitIsReadFromTheDriver(t *testing.T) {
 		var other sync.WaitGroup
 		other.Go(func() { // the race detector checks these reads
 			for range 100 {
-				mysqltx.TxReportsAutocommit(t.Context(), tx)
+				new(mysqltx.Prober).ReportsAutocommit(t.Context(), tx)
 			}
 		})
 		defer other.Wait()
 		for setting, want := range map[string]bool{"SET autocommit = 0": false, "SET autocommit = 1": true} {
 			must(t, errorOf(tx.ExecContext(t.Context(), setting)))
-			if got := mysqltx.TxReportsAutocommit(t.Context(), tx); got != want {
+			if got := new(mysqltx.Prober).ReportsAutocommit(t.Context(), tx); got != want {
 				t.Errorf("after %s: %t", setting, got)
 			}
 		}

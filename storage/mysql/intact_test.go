@@ -7,18 +7,21 @@ import (
 	"slices"
 	"testing"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
-// The pool of Open skips or defers the store's checks. A plain pool sends them all, so it gives the right answers.
+// The pool of Open skips the store's checks. A plain pool sends them all, so it gives the right answers.
 func TestSkippedChecksAgreeWithTheServer(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	compareChecks(t, "multiStatements=false", 1500)
-	compareChecks(t, "multiStatements=true", 300) // the guard is not deferred
+	compareChecks(t, "multiStatements=true", 300)
 }
 
 func compareChecks(t *testing.T, params string, scripts uint64) {
@@ -27,9 +30,7 @@ func compareChecks(t *testing.T, params string, scripts uint64) {
 	s := open(t, address)
 	skipping := business(t, s)
 	plain := adminOf(t, address)
-	elsewhere := newDatabase(t, "") // with a procedure in its own database, the pool would not defer the guard
-	harmless := elsewhere + ".harmless()"
-	restarts := elsewhere + ".restarts()"
+	const harmless, restarts = "harmless()", "restarts()"
 	must(t, errorOf(plain.ExecContext(t.Context(), "CREATE PROCEDURE "+harmless+" DO 1")))
 	must(t, errorOf(plain.ExecContext(t.Context(), "CREATE PROCEDURE "+restarts+" START TRANSACTION")))
 	endings := []string{
@@ -38,12 +39,12 @@ func compareChecks(t *testing.T, params string, scripts uint64) {
 		"SELECT ';'; COMMIT", "SELECT /*! 1 */; COMMIT", `SELECT '\''; COMMIT`, "SET @a = 1 /*! , autocommit = 0 */", "SET autocommit = 1",
 	}
 	others := []string{"UPDATE business SET v = v + 1", "INSERT INTO business VALUES (1, 0)", "SELECT 1", "SET @a = 1", "CALL " + harmless, "CALL " + harmless}
-	for _, savepoint := range []string{mysqltx.Nested + "1", mysqltx.Nested + "1", mysqltx.Nested + "2", "SAVEPOINT mine"} {
+	for _, savepoint := range []string{"SAVEPOINT one", "SAVEPOINT two"} {
 		others = append(others, savepoint, savepoint, "RELEASE "+savepoint, "ROLLBACK TO "+savepoint)
 	}
 	for seed := range scripts {
 		random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // the cases must repeat
-		script := []string{mysqltx.Guard}
+		var script []string
 		for range random.IntN(10) {
 			switch random.IntN(10) {
 			case 0:
@@ -54,7 +55,7 @@ func compareChecks(t *testing.T, params string, scripts uint64) {
 				script = append(script, others[random.IntN(len(others))])
 			}
 		}
-		script = append(script, mysqltx.CheckGuard)
+		script = append(script, mysqltx.Probe, mysqltx.CheckProbe)
 		if got, want := failingSteps(t, skipping, script), failingSteps(t, plain, script); !slices.Equal(got, want) {
 			t.Fatalf("seed %d: the statements %v have failed, want %v, of %q", seed, got, want, script)
 		}
@@ -76,14 +77,24 @@ func failingSteps(t *testing.T, pool *sql.DB, script []string) (failed []int) {
 	return failed
 }
 
-// A savepoint between the two statements would reset the count.
-func TestDeferredGuardKeepsRowCount(t *testing.T) {
-	t.Parallel()
-	tx, err := business(t, open(t, dsn(t, newDatabase(t, "")))).BeginTx(t.Context(), nil)
+// beginGiven returns a transaction of the store, and the one that application code gets for it.
+func beginGiven(t *testing.T, s *gormstore.Store) (storage.Tx, gorm.ConnPool) {
+	t.Helper()
+	tx, err := s.Begin(t.Context())
 	must(t, err)
-	defer tx.Rollback()
+	t.Cleanup(func() { must(t, tx.Rollback()) })
+	return tx, tx.Value().(*gorm.DB).Statement.ConnPool
+}
+
+// A savepoint between the two statements would reset the count.
+func TestGuardKeepsRowCount(t *testing.T) {
+	t.Parallel()
+	s := open(t, dsn(t, newDatabase(t, "")))
+	business(t, s)
+	sqltest.Exec(t, s, "CREATE PROCEDURE updates() UPDATE business SET v = v + 1")
+	_, tx := beginGiven(t, s)
 	const update = "UPDATE business SET v = v + 1"
-	for _, statement := range []string{mysqltx.Guard, update, "SET @a = ROW_COUNT()", update, "GET DIAGNOSTICS @b = ROW_COUNT", update} {
+	for _, statement := range []string{update, "SET @a = ROW_COUNT()", update, "GET DIAGNOSTICS @b = ROW_COUNT", "CALL updates()"} {
 		must(t, errorOf(tx.ExecContext(t.Context(), statement)))
 	}
 	var counts string
@@ -131,8 +142,8 @@ func TestRowCountReachesProceduresAndTextsOfSeveralStatements(t *testing.T) {
 		s := open(t, address)
 		sqltest.Exec(t, s, c.after)
 		business(t, s)
-		tx := beginAt(t, s, sql.LevelReadCommitted)
-		for _, statement := range []string{mysqltx.Guard, "UPDATE business SET v = v + 1", c.read, mysqltx.CheckGuard} {
+		own, tx := beginGiven(t, s)
+		for _, statement := range []string{"UPDATE business SET v = v + 1", c.read} {
 			must(t, errorOf(tx.ExecContext(t.Context(), statement)))
 		}
 		var n int
@@ -140,6 +151,7 @@ func TestRowCountReachesProceduresAndTextsOfSeveralStatements(t *testing.T) {
 		if n != 5 {
 			t.Errorf("%s has read the count %d, want 5", c.read, n)
 		}
+		must(t, own.Commit())
 	}
 }
 
@@ -161,18 +173,17 @@ func guardNoticesDeadlocks(t *testing.T, setting string) {
 		"DO " + locking, "DO tolerant()", "SELECT tolerant()", "SET @a = tolerant()", "SET @a = " + locking,
 		"UPDATE IGNORE business SET v = 1 WHERE id = 2", "DELETE IGNORE FROM business WHERE id = 2", "INSERT IGNORE INTO business VALUES (2, 0)",
 	} {
-		victim := beginAt(t, s, sql.LevelReadCommitted)
+		own, victim := beginGiven(t, s)
 		winner := beginAt(t, s, sql.LevelReadCommitted) // it changes more rows
 		must(t, errorOf(winner.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id > 1")))
 		must(t, errorOf(victim.ExecContext(t.Context(), setting)))
-		must(t, errorOf(victim.ExecContext(t.Context(), mysqltx.Guard)))
 		must(t, errorOf(victim.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
 		result := make(chan error, 1)
 		go func() { result <- errorOf(victim.ExecContext(t.Context(), statement)) }()
 		must(t, errorOf(winner.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
-		if err := <-result; errorOf(victim.ExecContext(t.Context(), mysqltx.CheckGuard)) == nil {
+		if err := <-result; own.Commit() == nil {
 			t.Errorf("after %s, the guard has missed the deadlock of %s, which returned %v", setting, statement, err)
 		}
-		must(t, errors.Join(victim.Rollback(), winner.Rollback()))
+		must(t, winner.Rollback())
 	}
 }

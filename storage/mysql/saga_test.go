@@ -84,7 +84,7 @@ func TestSagaBatchAfterItsTransactionIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	records, tx := storeSagas(t, s, "a", "b"), beginTx(t, s)
-	must(t, tx.Value().(*gorm.DB).Exec("ROLLBACK").Error)
+	tx.Value().(*gorm.DB).Exec("ROLLBACK") // it is refused, and fails the transaction
 	err := builtin.SagaBatches(s).UpdateSagas(t.Context(), tx, records)
 	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_sagas WHERE status = 'completed'"); err == nil || n > 0 {
 		t.Errorf("%d sagas were updated: %v", n, err)

@@ -1,10 +1,14 @@
 package pgxstore
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
 var _ pgx.Tx = (*handlerTx)(nil)
@@ -28,7 +32,31 @@ func (h *handlerTx) Rollback(context.Context) error {
 	return nil
 }
 
+// admit refuses a statement that would end the transaction, or that may write inside a tracker's Once.
+func (t *transaction) admit(ctx context.Context, query string) error {
+	switch kind := sqlkind.Postgres.Of(query); {
+	case kind == sqlkind.Control:
+		t.rollback(errByApplication)
+		return t.usable()
+	case kind == sqlkind.Write, kind == sqlkind.Unknown:
+		return ctxtx.CheckWrite(ctx, t.ctx)
+	}
+	return nil
+}
+
+func (t *transaction) admitBatch(ctx context.Context, b *pgx.Batch) error {
+	for _, q := range b.QueuedQueries {
+		if err := t.admit(ctx, q.SQL); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (h *handlerTx) Exec(ctx context.Context, query string, args ...any) (tag pgconn.CommandTag, err error) {
+	if err := h.transaction().admit(ctx, query); err != nil {
+		return tag, err
+	}
 	var results pgx.BatchResults
 	if len(args) == 0 || len(args) == 1 && isRewriter(args[0]) { // without parameters, the text may have several statements
 		err = h.transaction().begin(ctx)
@@ -55,6 +83,9 @@ func isRewriter(arg any) bool {
 }
 
 func (h *handlerTx) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
+	if err := h.transaction().admit(ctx, query); err != nil {
+		return failedResults(err).Query()
+	}
 	results, err := h.transaction().beginWith(ctx, query, args)
 	switch {
 	case err != nil:
@@ -69,6 +100,9 @@ func (h *handlerTx) Query(ctx context.Context, query string, args ...any) (pgx.R
 }
 
 func (h *handlerTx) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
+	if err := h.transaction().admit(ctx, query); err != nil {
+		return failedResults(err).QueryRow()
+	}
 	results, err := h.transaction().beginWith(ctx, query, args)
 	switch {
 	case err != nil:
@@ -82,6 +116,9 @@ func (h *handlerTx) QueryRow(ctx context.Context, query string, args ...any) pgx
 func failedResults(err error) pgx.BatchResults { return pgx.FailedBatchResults(&pgx.Batch{}, err) }
 
 func (h *handlerTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	if err := h.transaction().admitBatch(ctx, b); err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
 	if err := h.transaction().begin(ctx); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
@@ -89,6 +126,9 @@ func (h *handlerTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 }
 
 func (h *handlerTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
+	if err := h.transaction().admit(ctx, anyStatement); err != nil {
+		return 0, err
+	}
 	if err := h.transaction().begin(ctx); err != nil {
 		return 0, err
 	}
@@ -147,35 +187,35 @@ func (t *transaction) nest(ctx context.Context, in pgx.Tx) (pgx.Tx, error) {
 func (n *nestedTx) Begin(ctx context.Context) (pgx.Tx, error) { return n.root.nest(ctx, n.Tx) }
 
 func (n *nestedTx) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
-	if err := n.root.usable(); err != nil {
+	if err := cmp.Or(n.root.usable(), n.root.admit(ctx, query)); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	return n.Tx.Exec(ctx, query, args...)
 }
 
 func (n *nestedTx) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
-	if err := n.root.usable(); err != nil {
+	if err := cmp.Or(n.root.usable(), n.root.admit(ctx, query)); err != nil {
 		return failedResults(err).Query()
 	}
 	return n.Tx.Query(ctx, query, args...)
 }
 
 func (n *nestedTx) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
-	if err := n.root.usable(); err != nil {
+	if err := cmp.Or(n.root.usable(), n.root.admit(ctx, query)); err != nil {
 		return failedResults(err).QueryRow()
 	}
 	return n.Tx.QueryRow(ctx, query, args...)
 }
 
 func (n *nestedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	if err := n.root.usable(); err != nil {
+	if err := cmp.Or(n.root.usable(), n.root.admitBatch(ctx, b)); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 	return n.Tx.SendBatch(ctx, b)
 }
 
 func (n *nestedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
-	if err := n.root.usable(); err != nil {
+	if err := cmp.Or(n.root.usable(), n.root.admit(ctx, anyStatement)); err != nil {
 		return 0, err
 	}
 	return n.Tx.CopyFrom(ctx, table, columns, rows)

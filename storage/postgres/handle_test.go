@@ -67,7 +67,7 @@ func TestHandlerEndingItsTransactionDoesNotSucceed(t *testing.T) {
 			"inner":             {inner, true, 1},
 			"divide":            {exec("SELECT 1/0"), false, 0},
 			"no table":          {exec("SELECT * FROM nowhere"), false, 0},
-			"commit":            {exec("COMMIT"), false, 1}, // it cannot be rolled back
+			"commit":            {exec("COMMIT"), false, 0},
 			"rollback":          {exec("ROLLBACK"), false, 0},
 			"divide and commit": {func(tx *gorm.DB) { exec("SELECT 1/0")(tx); exec("COMMIT")(tx) }, false, 0},
 			"terminated":        {exec("SELECT pg_terminate_backend(pg_backend_pid())"), false, 0},

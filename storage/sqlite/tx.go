@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
-
-	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 )
 
 // BeginTx implements driver.ConnBeginTx. BEGIN, COMMIT and ROLLBACK are kept
@@ -17,7 +15,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 			return nil, err
 		}
 		c.begun()
-		return &tx{inner, c, commitguard.Enforce(ctx)}, nil
+		return &tx{inner, c}, nil
 	}
 	if err := c.control(ctx, c.begin); err != nil {
 		if ctx.Err() != nil { // it may have begun all the same
@@ -26,7 +24,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, err
 	}
 	c.begun()
-	return &tx{nil, c, commitguard.Enforce(ctx)}, nil
+	return &tx{nil, c}, nil
 }
 
 func (c *conn) begun() {
@@ -69,17 +67,13 @@ func (c *conn) control(ctx context.Context, text string) error {
 type tx struct {
 	inner driver.Tx // nil: it was begun by control
 
-	c     *conn
-	guard *commitguard.Guard // may be nil
+	c *conn
 }
 
 // Commit implements driver.Tx. It waits for no other connection: the transaction has the write
 // lock, and in WAL mode readers block nothing. So it has no context, whose end could come
 // between the commit and its answer.
 func (t *tx) Commit() error {
-	if t.guard.Refuses() {
-		return errors.Join(commitguard.ErrRefused, t.Rollback())
-	}
 	ctx := context.Background() //nolint:forbidigo // nothing is waited for
 	if err := t.c.check(ctx); err != nil {
 		return errors.Join(err, t.Rollback())

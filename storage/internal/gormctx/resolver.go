@@ -75,7 +75,7 @@ func (k *keeper) sourceChooser() func(*gorm.DB) {
 }
 
 // undecidedPool is dbresolver's choice for a session that may still get a context with a transaction.
-// keepOnHandle removes it, so it runs a query only from within another plugin's wrapper.
+// keepOnHandle removes it, so it runs a statement only from within another plugin's wrapper.
 type undecidedPool struct {
 	*sql.DB
 
@@ -102,15 +102,34 @@ func (p undecidedPool) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.T
 	return p.handle.BeginTx(ctx, opts)
 }
 
-// QueryContext implements gorm.ConnPool. It refuses a query that may not join the context's transaction.
-func (p undecidedPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+// poolFor returns the pool for a statement, and the context with which to run it there. With that context, the handle
+// refuses a statement that may not join the transaction of ctx.
+func (p undecidedPool) poolFor(ctx context.Context) (*sql.DB, context.Context) {
 	if ctxtx.From(ctx).Tx == nil {
-		return p.DB.QueryContext(ctx, query, args...)
+		return p.DB, ctx
 	}
 	if err := p.keeper.checkSource(p.session.WithContext(ctx), p.handle); err != nil {
-		return nil, err
+		return p.handle, refusing(ctx, err)
 	}
-	return p.handle.QueryContext(ctx, query, args...)
+	return p.handle, ctx
+}
+
+// ExecContext implements gorm.ConnPool.
+func (p undecidedPool) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	pool, ctx := p.poolFor(ctx)
+	return pool.ExecContext(ctx, query, args...)
+}
+
+// QueryContext implements gorm.ConnPool.
+func (p undecidedPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	pool, ctx := p.poolFor(ctx)
+	return pool.QueryContext(ctx, query, args...)
+}
+
+// QueryRowContext implements gorm.ConnPool.
+func (p undecidedPool) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
+	pool, ctx := p.poolFor(ctx)
+	return pool.QueryRowContext(ctx, query, args...)
 }
 
 // checkSource returns txsession.ErrForeign if dbresolver keeps the statement's table in another database than the store's.

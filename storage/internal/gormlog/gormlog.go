@@ -3,7 +3,6 @@ package gormlog
 
 import (
 	"context"
-	"errors"
 	"reflect"
 
 	"gorm.io/gorm"
@@ -18,7 +17,7 @@ func Open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {
 	if err != nil {
 		return db, err
 	}
-	return db, errors.Join(gormctx.KeepOnHandle(db), gormctx.WatchWrites(db, func(tx any) any { return tx }))
+	return db, gormctx.KeepOnHandle(db)
 }
 
 func open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {

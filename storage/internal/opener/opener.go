@@ -25,14 +25,14 @@ type Settings struct {
 
 	// InTx, if set, is passed to the driver as the first argument of the statement that
 	// records an outcome in a handler's transaction. Package postgres sets a
-	// pgx.QueryRewriter that fails with SQLSTATE 25P01 outside a transaction, which
-	// detects a handler's own COMMIT. Otherwise that check costs a round trip.
+	// pgx.QueryRewriter, with which the connection can send that statement with COMMIT.
 	InTx any
 
 	// OffersEnd declares that the connections of the pool call txend.Offer.
 	OffersEnd bool
 
 	// SharesConnections declares that the pool prepares no connection for a tenant, so handlers may share them.
+	// That is true of the pools that gocap opens on a server, and of no other.
 	SharesConnections bool
 
 	// WatchesTx declares that a connection refuses the commit of a transaction that has ended unseen.

@@ -8,23 +8,14 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 )
 
-// CodeThatHides describes the triggers and routines of a MariaDB database that can hide a deadlock.
-type CodeThatHides struct {
-	// Possible is true for any code with the word DO, and for code that the user may not read.
-	Possible bool
-	// Name is that of one whose text shows it, such as "trigger reserves". It is empty if there is none.
-	Name string
-	// Unreadable is the name of one whose text the user may not read, or is empty.
-	Unreadable string
-}
-
 // Querier is a pool, a connection or a transaction.
 type Querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
 
-// FindCodeThatHides reads the triggers and routines of the session's database.
-func FindCodeThatHides(ctx context.Context, db Querier) (CodeThatHides, error) {
+// FindCodeThatHides returns the name of a trigger or routine in the session's MariaDB database that can hide a deadlock,
+// such as "trigger reserves". It returns "" if the user can read none.
+func FindCodeThatHides(ctx context.Context, db Querier) (string, error) {
 	found, err := readCandidates(ctx, db)
 	if err != nil {
 		return found, fmt.Errorf("read the database's triggers and routines: %w", err)
@@ -32,13 +23,13 @@ func FindCodeThatHides(ctx context.Context, db Querier) (CodeThatHides, error) {
 	return found, nil
 }
 
-func readCandidates(ctx context.Context, db Querier) (found CodeThatHides, err error) {
-	const mayHaveDo = ` REGEXP '(?i)[[:<:]]DO[[:>:]]' IS NOT FALSE`
+func readCandidates(ctx context.Context, db Querier) (found string, err error) {
+	const mayHaveDo = ` REGEXP '(?i)[[:<:]]DO[[:>:]]'`
 	const ignoreSelectLimit = ` LIMIT 1000000`
-	rows, err := db.QueryContext(ctx, `SELECT CONCAT('trigger ', TRIGGER_NAME), COALESCE(ACTION_STATEMENT, '') FROM information_schema.TRIGGERS`+
-		` WHERE EVENT_OBJECT_SCHEMA = DATABASE() AND NULLIF(ACTION_STATEMENT, '')`+mayHaveDo+
-		` UNION ALL SELECT CONCAT('routine ', ROUTINE_NAME), COALESCE(ROUTINE_DEFINITION, '') FROM information_schema.ROUTINES`+
-		` WHERE ROUTINE_SCHEMA = DATABASE() AND NULLIF(ROUTINE_DEFINITION, '')`+mayHaveDo+ignoreSelectLimit)
+	rows, err := db.QueryContext(ctx, `SELECT CONCAT('trigger ', TRIGGER_NAME), ACTION_STATEMENT FROM information_schema.TRIGGERS`+
+		` WHERE EVENT_OBJECT_SCHEMA = DATABASE() AND ACTION_STATEMENT`+mayHaveDo+
+		` UNION ALL SELECT CONCAT('routine ', ROUTINE_NAME), ROUTINE_DEFINITION FROM information_schema.ROUTINES`+
+		` WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_DEFINITION`+mayHaveDo+ignoreSelectLimit)
 	if err != nil {
 		return found, err
 	}
@@ -48,13 +39,22 @@ func readCandidates(ctx context.Context, db Querier) (found CodeThatHides, err e
 		if err := rows.Scan(&name, &body); err != nil {
 			return found, err
 		}
-		found.Possible = true
-		if body == "" {
-			found.Unreadable = name
-		}
-		if found.Name == "" && sqlkind.CanHideDeadlock(body) {
-			found.Name = name
+		if sqlkind.CanHideDeadlock(body) {
+			return name, nil
 		}
 	}
+	return found, rows.Err()
+}
+
+// ProceduresMayReadRowCount reports whether the session's database has a procedure that uses ROW_COUNT(), or whose
+// text the user may not read.
+func ProceduresMayReadRowCount(ctx context.Context, db Querier) (bool, error) {
+	rows, err := db.QueryContext(ctx, `SELECT 1 FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_TYPE = 'PROCEDURE'`+
+		` AND LOCATE('ROW_COUNT', UPPER(NULLIF(ROUTINE_DEFINITION, ''))) IS NOT FALSE LIMIT 1`)
+	if err != nil {
+		return false, fmt.Errorf("read the database's procedures: %w", err)
+	}
+	defer rows.Close()
+	found := rows.Next()
 	return found, rows.Err()
 }

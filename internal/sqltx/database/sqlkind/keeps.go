@@ -61,16 +61,6 @@ func mayHideStatement(query string) bool {
 // CreatesOrAlters reports whether a MySQL statement begins with CREATE or ALTER.
 func CreatesOrAlters(query string) bool { return MySQL.hasWord(query, 1, "CREATE", "ALTER") }
 
-// CreatesProcedure reports whether a MySQL statement seems to create a stored procedure.
-func CreatesProcedure(query string) bool {
-	return MySQL.hasWord(query, 1, "CREATE") && MySQL.hasWord(query, len(query), "PROCEDURE")
-}
-
-// NamesSavepoint reports whether a statement that KeepsMySQLTx accepts sets, releases or rolls back to a savepoint.
-func NamesSavepoint(query string) bool {
-	return MySQL.hasWord(query, 1, "SAVEPOINT", "RELEASE", "ROLLBACK")
-}
-
 // ReadsRowCount reports whether the first statement of a MySQL text reads how many rows the previous one has changed.
 func ReadsRowCount(query string) bool {
 	statement, _ := MySQL.cut(query)

@@ -77,6 +77,10 @@ func (x Syntax) ofOne(statement string) Kind {
 		if x != MySQL { // there it only closes a compound statement
 			return Control
 		}
+	case "PREPARE":
+		if x == Postgres && x.hasWord(rest, 1, "TRANSACTION") {
+			return Control
+		}
 	case "SAVEPOINT":
 		return Savepoint
 	case "RELEASE":

@@ -204,6 +204,20 @@ type streamedRows struct {
 	types    []ColumnType      // nil until they are asked for
 	row      []driver.Value
 	advanced bool // real is at the next result set already
+	ahead    bool // real is at a row that Next has not returned yet
+}
+
+// readAhead moves real to its first row, and reports whether it is still open. Drivers free the connection after
+// an empty result, so programs get away without closing that.
+func (r *streamedRows) readAhead() (open bool, err error) {
+	r.Columns()
+	r.types = columnTypes(r.real)
+	r.ahead = r.real.Next()
+	r.advanced = !r.ahead && r.real.NextResultSet()
+	if r.ahead || r.advanced {
+		return true, nil
+	}
+	return false, r.real.Err()
 }
 
 func (r *streamedRows) describe(column int) ColumnType {
@@ -254,7 +268,8 @@ func (r *streamedRows) Next(dest []driver.Value) error {
 	if r.advanced {
 		return io.EOF
 	}
-	if r.real.Next() {
+	if r.ahead || r.real.Next() {
+		r.ahead = false
 		return final(r.scan(r.real, dest))
 	}
 	if r.types == nil { // real is about to describe the next result set
@@ -269,6 +284,7 @@ func (r *streamedRows) NextResultSet() error {
 		return r.end()
 	}
 	r.advanced = false
+	r.ahead = false
 	r.names = nil
 	r.types = nil
 	return nil

@@ -1,10 +1,11 @@
-// Package loan begins gorm's transactions on a connection that the caller has taken from the pool, and which returns
-// there only when the caller says so. The session can therefore differ from the pool's others during the transaction.
+// Package loan begins transactions on a connection that the caller has taken from the pool, and which returns
+// there only when the caller says so.
 package loan
 
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 
 	"gorm.io/gorm"
 )
@@ -39,6 +40,25 @@ func borrow(ctx context.Context, pool *sql.DB) (*Loan, error) {
 	return &Loan{conn, func(bool) { _ = conn.Close() }}, nil // it fails only if the connection is closed already
 }
 
+// withDriver calls f with the driver's connection, unless that is closed.
+func (l *Loan) withDriver(f func(driver.Conn)) {
+	l.raw(func(conn any) error {
+		f(conn.(driver.Conn))
+		return nil
+	})
+}
+
+// discard closes the connection, so that the server rolls its transaction back, and gives it back.
+func (l *Loan) discard() {
+	l.raw(func(any) error { return driver.ErrBadConn })
+	l.GiveBack(false)
+}
+
+func (l *Loan) raw(f func(conn any) error) {
+	defer func() { _ = recover() }() // Raw panics if database/sql closes the connection at the same moment
+	_ = l.Conn.Raw(f)
+}
+
 // Begin begins a transaction in the session db, which it changes. The caller passes the result of its end to ended.
 // A nil Loan begins it on the pool. After an error, the connection has been given back.
 func (l *Loan) Begin(ctx context.Context, db *gorm.DB, options ...*sql.TxOptions) (_ *gorm.DB, ended func(error), err error) {
@@ -46,14 +66,10 @@ func (l *Loan) Begin(ctx context.Context, db *gorm.DB, options ...*sql.TxOptions
 		db = db.Begin(options...)
 		return db, func(error) {}, db.Error
 	}
-	cache, cached := db.Statement.ConnPool.(*gorm.PreparedStmtDB)
 	db.Statement.ConnPool = l.Conn
 	if db = db.Begin(options...); db.Error != nil {
 		l.GiveBack(false)
 		return nil, nil, db.Error
-	}
-	if cached {
-		db.Statement.ConnPool = &gorm.PreparedStmtTX{PreparedStmtDB: cache, Tx: db.Statement.ConnPool.(gorm.Tx)}
 	}
 	return db, ReturnOnce(ctx, l.GiveBack), nil
 }

@@ -38,7 +38,6 @@ func (i *idleness) noteEnd(err error) error {
 }
 
 // Idle returns the longest time between two turns of an owned transaction, and the error of its commit or rollback.
-// The time is an upper bound, because the application's statements on the transaction itself take no turn.
 func (s *Session) Idle() (longest time.Duration, endErr error) {
 	s.idle.mu.Lock()
 	defer s.idle.mu.Unlock()

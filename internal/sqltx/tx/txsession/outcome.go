@@ -21,10 +21,11 @@ func NotCommitted(err error) error { return fmt.Errorf("%w%.0w", err, errCannotC
 func CommitTx(ctx context.Context, tx storage.Tx) (unknown bool, err error) {
 	open := ctx.Err() == nil
 	err = tx.Commit()
-	return err != nil && open && !provesRollback(err), err
+	return err != nil && open && !ProvesRollback(err), err
 }
 
-func provesRollback(err error) bool {
+// ProvesRollback reports whether nothing was committed, given the error of a commit.
+func ProvesRollback(err error) bool {
 	return precedesCommit(dberror.Postgres(err)) || errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
 		errors.Is(err, errCannotCommit) || errors.Is(err, commitguard.ErrRefused)
 }

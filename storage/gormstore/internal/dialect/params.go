@@ -1,7 +1,6 @@
 package dialect
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,10 +20,7 @@ func (s IDSet) Add(ids []storage.ID) {
 }
 
 // ErrOutsideTx means that a statement with Completion.InTx has found that its transaction had ended before.
-var ErrOutsideTx = errors.New("the transaction had ended")
-
-// ErrEndedByServer means that a check has found no transaction, although the application has not ended it.
-var ErrEndedByServer = fmt.Errorf("%w: the server has ended it, for a deadlock perhaps", storage.ErrTxDone)
+var ErrOutsideTx = fmt.Errorf("%w: it had ended before the outcome was recorded", storage.ErrTxDone)
 
 // Completion identifies the owner that records outcomes. Done receives the changed
 // ids.
@@ -35,6 +31,8 @@ type Completion struct {
 	Done  IDSet
 	// Literals allows values in a statement's text, because nothing keeps a prepared statement for each text.
 	Literals bool
+	// WithCommit means that the statement of Succeed is sent in one text with COMMIT, and so can have no arguments.
+	WithCommit bool
 }
 
 // Retention is what Succeed keeps of a row.

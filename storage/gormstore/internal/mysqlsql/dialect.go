@@ -28,12 +28,11 @@ type mysql struct {
 	schema, prefix string // as configured
 	allowLoss      bool
 
-	unwrap func(storage.Execer) *sql.Tx // see UnwrapWith
+	prober mysqltx.Prober
 
-	tables           atomic.Pointer[dialect.Tables]
-	server           atomic.Pointer[mysqlServer] // nil: not asked yet
-	hasInTransaction atomic.Pointer[bool]        // nil: not asked yet; see inTransaction
-	foundRows        atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
+	tables    atomic.Pointer[dialect.Tables]
+	server    atomic.Pointer[mysqlServer] // nil: not asked yet
+	foundRows atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
 }
 
 // New returns the dialect for the given tables.
@@ -80,27 +79,28 @@ func (d *mysql) LimitIdleTime(time.Duration) dialect.Query { return dialect.Quer
 
 func (d *mysql) WriteLock() dialect.Query { return dialect.Query{} }
 
-func (d *mysql) BeginGuard() dialect.Query { return dialect.SQL(mysqltx.Guard) }
+var _ dialect.TxProber = (*mysql)(nil)
 
-func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL(mysqltx.CheckGuard) }
+// Prober implements dialect.TxProber.
+func (d *mysql) Prober() *mysqltx.Prober { return &d.prober }
 
 // CheckTx leaves the check to inTransaction where the server supports that. Other
 // servers are probed.
 func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
-	if err := d.LearnServer(ctx, tx); err != nil {
+	if err := d.prober.LearnServer(ctx, tx); err != nil {
 		return err
 	}
-	if *d.hasInTransaction.Load() {
-		return d.checkWithoutAutocommit(ctx, tx)
+	if d.prober.IsMariaDB() {
+		return d.prober.CheckWithoutAutocommit(ctx, tx)
 	}
-	return d.ProbeTx(ctx, tx)
+	return d.prober.Probe(ctx, tx)
 }
 
 // inTransaction wraps value in an expression that overflows outside a transaction, in
 // every sql_mode. That stops a publish after an ignored deadlock, without a round
 // trip. Only MariaDB supports it; see CheckTx.
 func (d *mysql) inTransaction(value string) string {
-	if has := d.hasInTransaction.Load(); has == nil || !*has {
+	if !d.prober.IsMariaDB() {
 		return value
 	}
 	return "IF(@@in_transaction, " + value + ", ~0 + 1)"

@@ -17,12 +17,12 @@ import (
 var _ dialect.DuplicateAvoider = (*mysql)(nil)
 
 func (d *mysql) AvoidsDuplicates(ctx context.Context, tx storage.Execer) (bool, error) {
-	if d.hasInTransaction.Load() == nil {
+	if !d.prober.KnowsServer() {
 		if err := d.CheckTx(ctx, tx); err != nil {
 			return false, err
 		}
 	}
-	return !*d.hasInTransaction.Load(), nil
+	return !d.prober.IsMariaDB(), nil
 }
 
 // placeholderTopic names the rows of leavePlaceholder.
@@ -64,7 +64,7 @@ func (d *mysql) PrepareReuse(ctx context.Context, tx storage.Execer, rec *storag
 // The placeholder is finished and expired. If it stays after an error, it is purged and never sent.
 func (d *mysql) leavePlaceholder(ctx context.Context, tx storage.Execer, id storage.ID, version string) (int64, error) {
 	// Without autocommit, the insert would begin a new transaction, and hide the end of the old one from CheckTx.
-	if !d.reportsAutocommit(ctx, tx) {
+	if !d.prober.ReportsAutocommit(ctx, tx) {
 		if err := d.CheckTx(ctx, tx); err != nil {
 			return 0, err
 		}

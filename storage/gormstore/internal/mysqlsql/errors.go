@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 )
 
 // Errors of the server,
@@ -20,14 +21,11 @@ const (
 	mysqlTableDenied       = 1142
 	mysqlColumnDenied      = 1143
 	mysqlNoTable           = 1146
-	mysqlUnknownVariable   = 1193
 	mysqlLockWait          = 1205 // only the statement is rolled back, unless innodb_rollback_on_timeout
 	mysqlLocksFull         = 1206 // the transaction is rolled back
 	mysqlDeadlock          = 1213 // the transaction is rolled back
 	mysqlReadOnly          = 1290
-	mysqlCannotPrepare     = 1295
 	mysqlNoSavepoint       = 1305
-	mysqlInTransaction     = 1568 // what cannot be changed in one
 	mysqlDuplicateNamed    = 1586
 	mysqlXATimeout         = 1613
 	mysqlXADeadlock        = 1614
@@ -45,10 +43,7 @@ func (d *mysql) IsTransient(err error) bool {
 	return false
 }
 
-func (d *mysql) IsConflict(err error) bool {
-	number, _, _ := dberror.MySQL(err)
-	return number == mysqlChangedSince || number == mysqlDeadlock || number == mysqlRolledBackInGroup || number == mysqlRollbackOnly
-}
+func (d *mysql) IsConflict(err error) bool { return mysqltx.IsConflict(err) }
 
 // lengthError reports a value that is too long. A lax sql_mode would truncate it,
 // making different messages look like duplicates.

@@ -20,7 +20,7 @@ func (d *postgres) RequireRows(update dialect.Query, n int) dialect.Query {
 	if d.inTx != nil { // it is not a parameter
 		options = 1
 	}
-	a := pgArgs{slices.Clone(update.Args[options:])}
+	a := pgArgs{args: slices.Clone(update.Args[options:]), inline: len(update.Args) == 0}
 	text := `WITH changed AS (` + update.Text + ` RETURNING 1) SELECT ('` + wrongRowCount + `' || count(*)::text)::int FROM changed HAVING count(*) <> ` + a.add(n, "bigint")
 	return d.outcomeQuery(dialect.Completion{InTx: true}, text, a)
 }

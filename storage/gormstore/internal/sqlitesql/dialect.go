@@ -5,11 +5,11 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -81,23 +81,8 @@ func (d *sqlite) WriteLock() dialect.Query {
 	return dialect.SQL(`DELETE FROM ` + d.instances + ` WHERE number < 0`)
 }
 
-func (d *sqlite) BeginGuard() dialect.Query { return dialect.SQL(`SAVEPOINT cap_inbox`) }
-
-func (d *sqlite) CheckGuard() dialect.Query { return dialect.SQL(`RELEASE SAVEPOINT cap_inbox`) }
-
-// CheckTx runs BEGIN, which fails harmlessly inside a transaction. DEFERRED makes it a
-// syntax error on MySQL, where a plain BEGIN would commit a transaction passed by
-// mistake.
 func (d *sqlite) CheckTx(ctx context.Context, tx storage.Execer) error {
-	_, err := tx.ExecContext(ctx, `BEGIN DEFERRED`)
-	if err == nil {
-		_, err = tx.ExecContext(ctx, `ROLLBACK`)
-		return errors.Join(fmt.Errorf("%w: the database has rolled it back", storage.ErrTxDone), err)
-	}
-	if dialect.IsTxDone(err) || d.IsServerError(err) && !d.IsTxEnded(err) {
-		return err
-	}
-	return nil
+	return txsession.SQLite{}.Check(ctx, tx)
 }
 
 // paddedArgs repeats the last id until the list is as long as padded says.

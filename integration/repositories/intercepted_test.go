@@ -23,7 +23,7 @@ import (
 	"github.com/capbus/gocap/storage/mysql"
 )
 
-// These tests concern the statements that turn autocommit off on the application's MariaDB pool, and that check the guard.
+// These tests concern the statements that gocap runs on the application's MariaDB pool, behind a wrapper of the driver.
 
 // interception runs before each statement. Its error replaces the statement.
 type interception func(ctx context.Context, conn driver.ExecerContext, query string) error
@@ -111,43 +111,19 @@ func abortAsGalera(ctx context.Context, conn driver.ExecerContext, _ string) err
 
 func poolOf(tx any) gorm.ConnPool { return tx.(*gorm.DB).Statement.ConnPool }
 
-func TestConflictAtTheGuardIsAConflictOfInTx(t *testing.T) {
+func TestConflictAtTheCallGuardIsAConflictOfInTx(t *testing.T) {
 	t.Parallel()
 	s, connector := newInterceptedSite(t)
 	err := s.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
 		harness.Must(t, cap.AfterCommit(ctx, func(context.Context) { t.Error("the hook has run") }))
 		connector.next("RELEASE SAVEPOINT", abortAsGalera)
-		return insert(ctx, poolOf(tx), 1)
+		_, err := poolOf(tx).ExecContext(ctx, "EXECUTE IMMEDIATE 'INSERT INTO items VALUES (1)'")
+		return err
 	})
 	if !errors.Is(err, storage.ErrConflict) {
 		t.Errorf("got %v, want a conflict", err)
 	}
 	s.expect("InTx", "")
-}
-
-func TestConflictAtTheSecondGuardRecordsNoOutcome(t *testing.T) {
-	t.Parallel()
-	s, connector := newInterceptedSite(t)
-	member, err := s.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Lease: harness.Never})
-	harness.Must(t, err)
-	tx, err := s.store.Begin(t.Context())
-	harness.Must(t, err)
-	connector.next("SAVEPOINT", abortAsGalera)
-	if err := s.store.SettleBatch(t.Context(), tx, member, nil); !errors.Is(err, storage.ErrConflict) {
-		t.Errorf("got %v, want a conflict", err)
-	}
-	harness.Must(t, errors.Join(tx.Rollback(), member.Leave(t.Context())))
-}
-
-func TestTransactionGetsPastABrokenIdleConnection(t *testing.T) {
-	t.Parallel()
-	s, connector := newInterceptedSite(t)
-	connector.next("SET autocommit = 0", func(context.Context, driver.ExecerContext, string) error { return driver.ErrBadConn })
-	harness.Must(t, s.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error { return insert(ctx, poolOf(tx), 1) }))
-	s.expect("InTx", "", 1)
-	if connector.intercept.Load() != nil {
-		t.Error("no connection has failed")
-	}
 }
 
 func TestFirstTransactionIsProtectedAlthoughTheInspectionFails(t *testing.T) {
@@ -194,18 +170,6 @@ func TestInTxReturnsAlthoughItsConnectionIsStuck(t *testing.T) {
 		})
 	}()
 	testwait.Eventually(t, "InTx returns", returned.Load)
-}
-
-func TestInTxNamesRowsThatAreStillOpen(t *testing.T) {
-	t.Parallel()
-	s, _ := newInterceptedSite(t)
-	err := s.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
-		harness.Must(t, insert(ctx, poolOf(tx), 1))
-		_, err := poolOf(tx).QueryContext(ctx, "SELECT n FROM stock") //nolint:sqlclosecheck,rowserrcheck // that is the mistake
-		return err
-	})
-	s.refused("InTx", err, "still open")
-	s.expect("InTx", "")
 }
 
 func TestTwoStatementCachesAreNoWrapper(t *testing.T) {

@@ -1,0 +1,91 @@
+package gormctx
+
+import (
+	"database/sql"
+	"errors"
+
+	"gorm.io/gorm"
+	"gorm.io/gorm/schema"
+
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
+	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+)
+
+// Watch registers, once, the callbacks that every store needs.
+func Watch(db *gorm.DB) error {
+	const name = "gocap:watch_writes"
+	registering.Lock()
+	defer registering.Unlock()
+	c := db.Callback()
+	if c.Raw().Get(name) != nil {
+		return nil
+	}
+	err := errors.Join(
+		registerFirst(db, "gocap:unprepare", unprepare),
+		c.Create().Register(name, watchWrite), c.Update().Register(name, watchWrite), c.Delete().Register(name, watchWrite),
+		c.Query().Register(name, watchWrite), c.Row().Register(name, watchWrite), c.Raw().Register(name, watchWrite),
+	)
+	if db.Name() != "mysql" {
+		return err
+	}
+	const last = "gocap:expect_last"
+	return errors.Join(err,
+		c.Create().Before("gorm:create").Register(last, expectLast),
+		c.Update().Before("gorm:update").Register(last, expectLast),
+		c.Delete().Before("gorm:delete").Register(last, expectLast),
+	)
+}
+
+// registerFirst puts a callback before all that exist, for each kind of statement.
+func registerFirst(db *gorm.DB, name string, f func(*gorm.DB)) (err error) {
+	c := db.Callback()
+	for _, first := range []placement{
+		c.Create().Before("*"), c.Update().Before("*"), c.Delete().Before("*"), c.Query().Before("*"), c.Row().Before("*"), c.Raw().Before("*"),
+	} {
+		err = errors.Join(err, first.Register(name, f))
+	}
+	return err
+}
+
+// unprepare keeps a session on a ctxpool from using gorm's cache of prepared statements, which all sessions share.
+func unprepare(db *gorm.DB) {
+	if _, cached := db.Statement.ConnPool.(*gorm.PreparedStmtTX); cached && handleOf(db) != nil {
+		db.Statement.ConnPool = unprepared(db.Statement.ConnPool)
+	}
+}
+
+// watchWrite records a write beside the context's transaction.
+func watchWrite(db *gorm.DB) {
+	if db.Error != nil || db.DryRun || db.Statement.Context == nil {
+		return
+	}
+	escapes := ctxtx.From(db.Statement.Context).Escapes
+	if escapes != nil && handleOf(db) == nil && sqlkind.Postgres.Of(db.Statement.SQL.String()) == sqlkind.Write {
+		escapes.Add(ctxtx.Written)
+	}
+}
+
+// expectLast tells the session if gorm has nothing to do between this statement and the commit of its default transaction.
+func expectLast(db *gorm.DB) {
+	tx, inTx := db.Statement.ConnPool.(*sql.Tx)
+	if !inTx || db.Error != nil || db.Statement.Context == nil || ctxtx.From(db.Statement.Context).Tx == nil || writesAfterwards(db.Statement.Schema) {
+		return
+	}
+	if _, isDefault := db.InstanceGet("gorm:started_transaction"); !isDefault || !ctxtx.FollowsContext(PoolOf(tx)) {
+		return
+	}
+	if scope, _, err := ctxpool.ScopeOf(tx); err == nil {
+		scope.ExpectLast(db.Statement.Context)
+	}
+}
+
+// writesAfterwards reports whether a model has hooks or associations that follow its own statement. model may be nil.
+func writesAfterwards(model *schema.Schema) bool {
+	if model == nil {
+		return false
+	}
+	hasHook := model.AfterCreate || model.AfterUpdate || model.AfterSave || model.AfterDelete
+	relations := &model.Relationships
+	return hasHook || len(relations.HasOne)+len(relations.HasMany)+len(relations.Many2Many) > 0
+}
