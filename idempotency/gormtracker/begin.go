@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/mysqlrules"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
@@ -89,7 +90,7 @@ func (t *Tracker) rules(ctx context.Context) (txsession.Rules, error) {
 		return txsession.SQLite{}, nil
 	case "mysql":
 		err := t.found.prober.LearnServer(ctx, t.pool)
-		return txsession.MySQL(&t.found.prober), err
+		return mysqlrules.Of(&t.found.prober), err
 	}
 	return txsession.Postgres{}, nil
 }

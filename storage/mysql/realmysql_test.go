@@ -17,7 +17,7 @@ func TestOnMySQL(t *testing.T) {
 		"TestSagaBatchLocksOnlyItsRows", "TestSagaBatchLocksInOrder", "TestSagaBatchAfterItsTransactionIsRefused",
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestReusedIDBlocksNoOtherPublisher", "TestReusedIDsOfConcurrentTransactions",
-		"TestSkippedChecksAgreeWithTheServer", "TestDeadlockInRowsRefusesAPublish", "TestDeferredGuardKeepsRowCount",
+		"TestSkippedChecksAgreeWithTheServer", "TestDeadlockInRowsRefusesAPublish", "TestGuardKeepsRowCount", "TestHandlersIsolationLevelStaysHidden",
 		"TestDeadlockOnAnotherPoolWithoutAutocommit", "TestPublishInATransactionThatPreparesEverything", "TestPublishSurvivesTheLossOfItsSavepoint",
 		"TestRowCountReachesProceduresAndTextsOfSeveralStatements", "TestGuardNoticesADeadlockWithoutAnError",
 		"TestDeadlockInASessionWithoutAutocommit", "TestPublishInASessionWithoutAutocommit", "TestAutocommitIsReadFromTheDriver",

@@ -4,27 +4,31 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
-	"fmt"
+	"errors"
 	"reflect"
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
-	"github.com/capbus/gocap/storage"
 )
 
 // ErrEndedByServer means that a check has found no transaction, although the application has not ended it.
-var ErrEndedByServer = fmt.Errorf("%w: the server has ended it, for a deadlock perhaps", storage.ErrTxDone)
+var ErrEndedByServer = errors.New("the server has ended it, for a deadlock perhaps")
+
+// Execer is a pool, a connection or a transaction.
+type Execer interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
 
 // Prober finds out whether a transaction is still open. It belongs to one server, and the zero value is ready.
 type Prober struct {
 	// Unwrap, if set before the first call, finds the *sql.Tx in a wrapper. It returns nil if there is none.
-	Unwrap func(storage.Execer) *sql.Tx
+	Unwrap func(Execer) *sql.Tx
 
 	mariaDB atomic.Pointer[bool] // nil until it is known
 }
 
 // LearnServer finds out what IsMariaDB reports, unless that is known. tx may also be a pool.
-func (p *Prober) LearnServer(ctx context.Context, tx storage.Execer) error {
+func (p *Prober) LearnServer(ctx context.Context, tx Execer) error {
 	if p.mariaDB.Load() != nil {
 		return nil
 	}
@@ -50,7 +54,7 @@ func (p *Prober) IsMariaDB() bool {
 }
 
 // Probe fails if the server has ended the transaction. Outside one, a session with autocommit forgets a savepoint at once.
-func (p *Prober) Probe(ctx context.Context, tx storage.Execer) error {
+func (p *Prober) Probe(ctx context.Context, tx Execer) error {
 	_, err := tx.ExecContext(ctx, Probe)
 	if err == nil {
 		_, err = tx.ExecContext(ctx, CheckProbe)
@@ -76,7 +80,7 @@ func (p *Prober) Probe(ctx context.Context, tx storage.Execer) error {
 
 // probeWithoutSavepoint sends MySQL a statement that it refuses in a transaction. It is only a fallback,
 // because proxies answer that statement themselves, and every transaction then seems to have ended.
-func (p *Prober) probeWithoutSavepoint(ctx context.Context, tx storage.Execer) error {
+func (p *Prober) probeWithoutSavepoint(ctx context.Context, tx Execer) error {
 	if p.IsMariaDB() {
 		return endedIf(ctx, tx, "@@in_transaction = 0")
 	}
@@ -93,14 +97,14 @@ func (p *Prober) probeWithoutSavepoint(ctx context.Context, tx storage.Execer) e
 // CheckWithoutAutocommit is for a MariaDB session without autocommit, where an insert would itself begin a
 // transaction. Such a session may continue after its own COMMIT, so the check fails only after an error.
 // It skips a transaction without a *sql.Tx, which may not have sent BEGIN.
-func (p *Prober) CheckWithoutAutocommit(ctx context.Context, tx storage.Execer) error {
+func (p *Prober) CheckWithoutAutocommit(ctx context.Context, tx Execer) error {
 	if p.unwrap(tx) == nil || p.ReportsAutocommit(ctx, tx) {
 		return nil
 	}
 	return endedIf(ctx, tx, "@@in_transaction = 0 AND @@error_count > 0")
 }
 
-func endedIf(ctx context.Context, tx storage.Execer, condition string) error {
+func endedIf(ctx context.Context, tx Execer, condition string) error {
 	ended, err := holds(ctx, tx, condition)
 	if ended {
 		return ErrEndedByServer
@@ -110,7 +114,7 @@ func endedIf(ctx context.Context, tx storage.Execer, condition string) error {
 
 // holds evaluates a condition in the session of tx. The answer is an overflow, because tx may be unable to
 // return rows. The LIMIT overrides the session's sql_select_limit.
-func holds(ctx context.Context, tx storage.Execer, condition string) (bool, error) {
+func holds(ctx context.Context, tx Execer, condition string) (bool, error) {
 	_, err := tx.ExecContext(ctx, "SELECT ~0 + ("+condition+") LIMIT 1")
 	if numberOf(err) == outOfRange {
 		return true, nil
@@ -121,7 +125,7 @@ func holds(ctx context.Context, tx storage.Execer, condition string) (bool, erro
 // IsOpen reports whether MariaDB had a transaction after the last successful statement of tx. It asks the server
 // unless the driver's status shows one, because a proxy may not pass that on. The question is no SELECT, which
 // would reset the application's FOUND_ROWS().
-func (p *Prober) IsOpen(ctx context.Context, tx storage.Execer) (bool, error) {
+func (p *Prober) IsOpen(ctx context.Context, tx Execer) (bool, error) {
 	if p.ReportsOpen(ctx, tx) {
 		return true, nil
 	}
@@ -133,12 +137,12 @@ func (p *Prober) IsOpen(ctx context.Context, tx storage.Execer) (bool, error) {
 }
 
 // ReportsOpen reports whether the driver's status shows a transaction. It takes no round trip.
-func (p *Prober) ReportsOpen(ctx context.Context, tx storage.Execer) bool {
+func (p *Prober) ReportsOpen(ctx context.Context, tx Execer) bool {
 	return p.status(context.WithoutCancel(ctx), tx)&statusInTx != 0
 }
 
 // ReportsAutocommit is ReportsOpen for autocommit.
-func (p *Prober) ReportsAutocommit(ctx context.Context, tx storage.Execer) bool {
+func (p *Prober) ReportsAutocommit(ctx context.Context, tx Execer) bool {
 	return p.status(ctx, tx)&statusAutocommit != 0
 }
 
@@ -146,7 +150,7 @@ func (p *Prober) ReportsAutocommit(ctx context.Context, tx storage.Execer) bool 
 type connTx interface{ WithDriver(f func(driver.Conn)) }
 
 // status returns 0 if a wrapper hides the connection.
-func (p *Prober) status(ctx context.Context, tx storage.Execer) (status uint64) {
+func (p *Prober) status(ctx context.Context, tx Execer) (status uint64) {
 	if onConn, ok := tx.(connTx); ok {
 		onConn.WithDriver(func(conn driver.Conn) { status = statusOf(reflect.ValueOf(conn)) })
 	} else if std := p.unwrap(tx); std != nil {
@@ -155,7 +159,7 @@ func (p *Prober) status(ctx context.Context, tx storage.Execer) (status uint64) 
 	return status
 }
 
-func (p *Prober) unwrap(tx storage.Execer) *sql.Tx {
+func (p *Prober) unwrap(tx Execer) *sql.Tx {
 	if p.Unwrap != nil {
 		return p.Unwrap(tx)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/storage"
@@ -17,12 +16,25 @@ import (
 // the release waits for the first statement that may write. A statement that may read ROW_COUNT() gets no savepoint
 // of its own; a probe follows it instead.
 
+// CallRules are the Rules of a database with such statements.
+type CallRules interface {
+	// ReportsOpen reports, without a round trip, whether the last successful reply on conn has shown a transaction.
+	ReportsOpen(ctx context.Context, conn storage.Execer) bool
+	// IsConflict recognizes an error with which the database has rolled the transaction back.
+	IsConflict(err error) bool
+	// RefusesSavepoints recognizes the reply in an open transaction that can set no savepoint.
+	RefusesSavepoints(err error) bool
+	// LacksSavepoint recognizes the reply to the release of a savepoint that does not exist.
+	LacksSavepoint(err error) bool
+}
+
 const callSavepoint = "SAVEPOINT cap_call"
 
 // callGuard is such a savepoint, whose release is still due.
 type callGuard struct {
-	tx Tx
-	// refused means that the server could not set it; see mysqltx.RefusesSavepoints. That refusal lasts as long as the
+	tx    Tx
+	rules CallRules
+	// refused means that the server could not set it. That refusal lasts as long as the
 	// transaction, so it takes the savepoint's place.
 	refused bool
 }
@@ -35,17 +47,19 @@ func (s *Session) GuardFromStart(ctx context.Context, tx Tx) (err error) {
 }
 
 func newCallGuard(ctx context.Context, tx Tx) (*callGuard, error) {
+	rules := tx.Rules.(CallRules)
 	_, err := tx.Conn.ExecContext(ctx, callSavepoint)
-	if err != nil && !mysqltx.RefusesSavepoints(err) {
+	if err != nil && !rules.RefusesSavepoints(err) {
 		return nil, err
 	}
-	return &callGuard{tx: tx, refused: err != nil}, nil
+	return &callGuard{tx: tx, rules: rules, refused: err != nil}, nil
 }
 
 // setCallGuard precedes each statement, and does nothing for one that cannot end the transaction.
 func (s *Session) setCallGuard(ctx context.Context, r *request) (err error) {
 	tx := r.scope.Tx
-	r.mayCommit = s.seesAll && r.text != "" && tx.Rules.Syntax() == sqlkind.MySQL && !sqlkind.KeepsMySQLTx(r.text)
+	_, hasCalls := tx.Rules.(CallRules)
+	r.mayCommit = hasCalls && s.seesAll && r.text != "" && !sqlkind.KeepsMySQLTx(r.text)
 	if !r.mayCommit {
 		return nil
 	}
@@ -73,11 +87,11 @@ func (s *Session) afterGuardedCall(ctx context.Context, r *request, failed error
 		return
 	}
 	tx := r.scope.Tx
-	status, reports := tx.Rules.(statusReader)
+	rules := tx.Rules.(CallRules)
 	switch {
-	case mysqltx.IsConflict(failed): // the server has reported its rollback
+	case rules.IsConflict(failed): // the server has reported its rollback
 		s.callGuard = nil
-	case failed == nil && reports && status.ReportsOpen(ctx, tx.Conn):
+	case failed == nil && rules.ReportsOpen(ctx, tx.Conn):
 	case s.callGuard != nil:
 		s.checkCallGuard(ctx)
 	case ctx.Err() == nil && tx.Rules.Effect(ctx, tx.Conn, failed) == Ended:
@@ -104,7 +118,7 @@ func (s *Session) checkCallGuard(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 	defer cancel()
 	err := guard.check(ctx)
-	if mysqltx.IsConflict(err) { // a Galera cluster reports it at any statement
+	if guard.rules.IsConflict(err) { // a Galera cluster reports it at any statement
 		err = fmt.Errorf("%w: %s", storage.ErrConflict, err.Error())
 	}
 	if err != nil {
@@ -115,7 +129,7 @@ func (s *Session) checkCallGuard(ctx context.Context) {
 func (g *callGuard) check(ctx context.Context) error {
 	if !g.refused {
 		_, err := g.tx.Conn.ExecContext(ctx, "RELEASE "+callSavepoint)
-		if mysqltx.LacksSavepoint(err) {
+		if g.rules.LacksSavepoint(err) {
 			return commitguard.ErrEndedUnseen
 		}
 		return err
@@ -124,7 +138,7 @@ func (g *callGuard) check(ctx context.Context) error {
 	switch {
 	case err == nil:
 		return commitguard.ErrEndedUnseen
-	case mysqltx.RefusesSavepoints(err):
+	case g.rules.RefusesSavepoints(err):
 		return nil
 	}
 	return err

@@ -33,14 +33,6 @@ type Rules interface {
 	Syntax() sqlkind.Syntax
 }
 
-// effectOfCheck converts the result of a check that a transaction is open.
-func effectOfCheck(err error) Effect {
-	if errors.Is(err, storage.ErrTxDone) || errors.Is(err, sql.ErrTxDone) {
-		return Ended
-	}
-	return Unharmed
-}
-
 // Querier is a transaction that can return rows.
 type Querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)

@@ -16,7 +16,10 @@ type SQLite struct{}
 
 // Effect implements Rules. It must notice a rollback by the database, after which each statement would commit by itself.
 func (r SQLite) Effect(ctx context.Context, conn storage.Execer, _ error) Effect {
-	return effectOfCheck(r.Check(ctx, conn))
+	if state := r.Check(ctx, conn); errors.Is(state, storage.ErrTxDone) || errors.Is(state, sql.ErrTxDone) {
+		return Ended
+	}
+	return Unharmed
 }
 
 // Check fails if the database has ended the transaction. It runs BEGIN, which fails harmlessly inside one. DEFERRED

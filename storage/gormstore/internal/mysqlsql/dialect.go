@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -90,10 +92,15 @@ func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 	if err := d.prober.LearnServer(ctx, tx); err != nil {
 		return err
 	}
+	check := d.prober.Probe
 	if d.prober.IsMariaDB() {
-		return d.prober.CheckWithoutAutocommit(ctx, tx)
+		check = d.prober.CheckWithoutAutocommit
 	}
-	return d.prober.Probe(ctx, tx)
+	err := check(ctx, tx)
+	if errors.Is(err, mysqltx.ErrEndedByServer) {
+		return fmt.Errorf("%w: %w", storage.ErrTxDone, err)
+	}
+	return err
 }
 
 // inTransaction wraps value in an expression that overflows outside a transaction, in

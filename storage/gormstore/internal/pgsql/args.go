@@ -21,16 +21,9 @@ func (a *pgArgs) names(list []string) string {
 // pgArgs numbers the parameters of a text. Every parameter is cast where it
 // stands, so that the text means the same in every mode of the driver: prepared,
 // described or simple.
-type pgArgs struct {
-	args []any
-	// inline puts the values into the text. It is only for numbers and ids, which need no escaping.
-	inline bool
-}
+type pgArgs struct{ args []any }
 
 func (a *pgArgs) add(v any, typ string) string {
-	if a.inline {
-		return fmt.Sprintf(`'%v'::%s`, v, typ)
-	}
 	a.args = append(a.args, v)
 	return `$` + strconv.Itoa(len(a.args)) + `::` + typ
 }
@@ -52,6 +45,15 @@ func pgIDs(ids []storage.ID) string {
 	}
 	b[0] = '{'
 	return string(append(b, '}'))
+}
+
+// literalIDs is a list of ids for the text of a statement.
+func literalIDs(ids []storage.ID) string {
+	literals := make([]string, len(ids))
+	for i, id := range ids {
+		literals[i] = `'` + hex.EncodeToString(id[:]) + `'::uuid`
+	}
+	return strings.Join(literals, `,`)
 }
 
 func pgNumbers(list []int64) string {
@@ -88,14 +90,10 @@ func (d *postgres) idIn(a *pgArgs, ids []storage.ID) string {
 // idAmong is idIn, but avoids the array for a single id, so that a handler's transaction can
 // reuse its plan.
 func (d *postgres) idAmong(a *pgArgs, ids []storage.ID) string {
-	if len(ids) != 1 {
-		return d.idIn(a, ids)
+	if len(ids) == 1 {
+		return `id = ` + a.add(ids[0].String(), "uuid") + preferIndex(`seq`)
 	}
-	equal := `id = ` + a.add(ids[0].String(), "uuid")
-	if a.inline { // no plan is kept
-		return equal
-	}
-	return equal + preferIndex(`seq`)
+	return d.idIn(a, ids)
 }
 
 // preferIndex is a condition that always holds, given a positive number from the row. Its

@@ -15,7 +15,7 @@ var _ dialect.Sequencer = (*postgres)(nil)
 const sequenceIdentity = `concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), pg_relation_filepath(pg_get_serial_sequence($1::text, 'seq')))`
 
 func (d *postgres) SequenceIdentity(b storage.Box) dialect.Query {
-	return d.replanned(`SELECT `+sequenceIdentity, pgArgs{args: []any{d.table(b)}})
+	return d.replanned(`SELECT `+sequenceIdentity, pgArgs{[]any{d.table(b)}})
 }
 
 // SameSequence may run in the application's transaction, and so in its driver's query mode.
@@ -27,7 +27,7 @@ func (d *postgres) SequenceIntact(b storage.Box, identity string) dialect.Query 
 	return d.replanned(`SELECT 1 FROM pg_get_serial_sequence($1::text, 'seq') AS name WHERE `+sequenceIdentity+` = $2::text`+
 		` AND CASE WHEN has_sequence_privilege(name, 'SELECT')`+
 		` THEN coalesce(pg_sequence_last_value(name::regclass), 0) >= (SELECT coalesce(max(seq), 0) FROM `+d.table(b)+`) ELSE true END`,
-		pgArgs{args: []any{d.table(b), identity}})
+		pgArgs{[]any{d.table(b), identity}})
 }
 
 func (d *postgres) SequenceBehind(ctx context.Context, db dialect.Pool, b storage.Box) (func(context.Context) error, error) {
@@ -37,7 +37,7 @@ func (d *postgres) SequenceBehind(ctx context.Context, db dialect.Pool, b storag
 	var last int64
 	var readable, writable, cached bool
 	err := d.replanned(`SELECT name, `+highest+`, has_sequence_privilege(name, 'SELECT'), has_sequence_privilege(name, 'UPDATE'), seqcache > 1`+
-		` FROM pg_get_serial_sequence($1::text, 'seq') AS name JOIN pg_catalog.pg_sequence ON seqrelid = name::regclass`, pgArgs{args: []any{table}}).
+		` FROM pg_get_serial_sequence($1::text, 'seq') AS name JOIN pg_catalog.pg_sequence ON seqrelid = name::regclass`, pgArgs{[]any{table}}).
 		Each(ctx, db, func(rows *sql.Rows) error { return rows.Scan(&name, &last, &readable, &writable, &cached) })
 	if err != nil || last == 0 {
 		return nil, err

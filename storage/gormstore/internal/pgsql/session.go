@@ -86,11 +86,11 @@ func (d *postgres) OwnRole(ctx context.Context, tx dialect.Querier) (undo dialec
 	if own == nil {
 		return undo, nil
 	}
-	err = d.cached(`SELECT was, set_config('role', $1::text, true) FROM current_setting('role') AS was WHERE was <> $1::text`, pgArgs{args: []any{*own}}).
+	err = d.cached(`SELECT was, set_config('role', $1::text, true) FROM current_setting('role') AS was WHERE was <> $1::text`, pgArgs{[]any{*own}}).
 		Each(ctx, tx, func(rows *sql.Rows) error {
 			var was string
 			err := rows.Scan(&was, new(string))
-			undo = d.cached(`SELECT set_config('role', $1::text, true)`, pgArgs{args: []any{was}})
+			undo = d.cached(`SELECT set_config('role', $1::text, true)`, pgArgs{[]any{was}})
 			return err
 		})
 	return undo, err

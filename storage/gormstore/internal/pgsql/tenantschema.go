@@ -41,7 +41,7 @@ func (d *postgres) AddTenants(ctx context.Context, db dialect.Pool, inspect dial
 	}
 	defer func() { err = errors.Join(err, release()) }()
 	const lockClass = 0x67636170
-	key := pgArgs{args: []any{lockClass, d.Tables().Received}}
+	key := pgArgs{[]any{lockClass, d.Tables().Received}}
 	const lock = `($1::int, $2::text::regclass::oid::int)`
 	if got, err := dialect.ReadAll[bool](ctx, c, d.replanned(`SELECT pg_try_advisory_lock`+lock, key)); err != nil || !got[0] {
 		return cmp.Or(err, dialect.ErrMigrating)
@@ -56,7 +56,7 @@ func (d *postgres) addTenants(ctx context.Context, c dialect.Conn, inspect diale
 	const state = `SELECT to_regclass($1::text) IS NOT NULL WHERE NOT EXISTS (SELECT FROM pg_stat_progress_create_index JOIN pg_locks USING (pid)` +
 		` WHERE datname = current_database() AND relation = $2::text::regclass)` // pg_locks also shows the table of another role's build
 	index := d.Expand(`{schema}"{prefix}received_tenant"`)
-	exists, err := dialect.ReadAll[bool](ctx, c, d.replanned(state, pgArgs{args: []any{index, d.Tables().Received}}))
+	exists, err := dialect.ReadAll[bool](ctx, c, d.replanned(state, pgArgs{[]any{index, d.Tables().Received}}))
 	if err != nil || len(exists) == 0 {
 		return cmp.Or(err, dialect.ErrMigrating)
 	}
@@ -111,7 +111,7 @@ func withShortLockWait(ctx context.Context, c dialect.Conn, statements string) e
 func (d *postgres) awaitTableUsers(ctx context.Context, c dialect.Conn) error {
 	const checks = 20
 	users := d.replanned(`SELECT virtualtransaction FROM pg_locks WHERE relation = $1::text::regclass`+
-		` AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`, pgArgs{args: []any{d.Tables().Received}})
+		` AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`, pgArgs{[]any{d.Tables().Received}})
 	open, err := dialect.ReadAll[string](ctx, c, users)
 	for i := 0; err == nil && len(open) > 0; i++ {
 		if i == checks {
@@ -131,9 +131,9 @@ func (d *postgres) withoutTimeouts(ctx context.Context, c dialect.Conn, build fu
 	defer func() { err = errors.Join(err, restore(ctx, c, undo...)) }()
 	for _, name := range []string{"lock_timeout", "statement_timeout", "transaction_timeout"} {
 		set := func(value string) dialect.Query {
-			return d.replanned(`SELECT set_config($1::text, $2::text, false)`, pgArgs{args: []any{name, value}})
+			return d.replanned(`SELECT set_config($1::text, $2::text, false)`, pgArgs{[]any{name, value}})
 		}
-		was, err := dialect.ReadAll[string](ctx, c, d.replanned(`SELECT coalesce(current_setting($1::text, true), '0')`, pgArgs{args: []any{name}}))
+		was, err := dialect.ReadAll[string](ctx, c, d.replanned(`SELECT coalesce(current_setting($1::text, true), '0')`, pgArgs{[]any{name}}))
 		if err == nil && was[0] != "0" {
 			undo = append(undo, set(was[0]))
 			_, err = set("0").Exec(ctx, c)
