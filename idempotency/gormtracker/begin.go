@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/gormgiven"
 	"github.com/capbus/gocap/internal/sqltx/tx/mysqlrules"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
@@ -42,9 +43,7 @@ func (t *Tracker) begin(ctx context.Context) (*ownTx, error) {
 	if err != nil {
 		return nil, errors.Join(err, own.undo())
 	}
-	db.ConnPool = own.given.Tx
-	db.Statement.ConnPool = own.given.Tx
-	db.PrepareStmt = false // the statements in gorm's cache belong to the plain pool
+	gormgiven.Use(db, own.given.Tx)
 	return own, nil
 }
 

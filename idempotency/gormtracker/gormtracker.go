@@ -20,6 +20,7 @@ import (
 	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/gormgiven"
 	"github.com/capbus/gocap/internal/sqltx/tx/loan"
 	"github.com/capbus/gocap/internal/util/purge"
 )
@@ -39,7 +40,7 @@ type Tracker struct {
 var _ idempotency.Tracker = (*Tracker)(nil)
 
 // New returns a Tracker without connecting. Validate and every other method report an
-// invalid db or cfg.
+// invalid db or cfg. It may register a callback with gorm, so call it before other goroutines use db.
 func New(db *gorm.DB, cfg Config) *Tracker {
 	t := &Tracker{db: db, cfg: cfg, found: &foundTable{}}
 	if cfg.Retention == 0 {
@@ -63,7 +64,7 @@ func (t *Tracker) usePool() (err error) {
 	if _, ok := t.pool.(gorm.TxCommitter); ok {
 		return errors.New("gormtracker: the *gorm.DB is in a transaction; give New one that is not, and the transaction to In")
 	}
-	return nil
+	return gormgiven.Register(t.db)
 }
 
 func checkDB(db *gorm.DB) error {

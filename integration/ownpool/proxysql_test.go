@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
-	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -249,33 +247,6 @@ func TestEachFurtherPublishOfInTxSendsOnlyItsInsert(t *testing.T) {
 			return nil
 		}))
 		wantRows(t, p.store.DB(), "cap_published", 2)
-	})
-}
-
-func TestRoundTripsOfAHandlersTransaction(t *testing.T) {
-	t.Parallel()
-	behindProxySQL(t, func(t *testing.T, p *proxied) {
-		t.Helper()
-		db := p.store.ContextDB()
-		want := int64(4) // the begin, two inserts and COMMIT
-		if p.ownPool {
-			want += 2 // both inserts are prepared
-		}
-		if p.ownPool && !harness.Mentions(harness.Strings(t, db, "SELECT VERSION()"), "MariaDB") {
-			want++ // SET TRANSACTION
-		}
-		var trips []int64
-		for range 10 { // the pool may open or check a connection in any of them
-			p.trips.Store(0)
-			tx, err := p.store.Begin(commitguard.ForHandler(t.Context()))
-			harness.Must(t, err)
-			in := db.WithContext(cap.ContextWithTx(t.Context(), tx.Value()))
-			harness.Must(t, errors.Join(in.Create(&invoice{Cents: 1}).Error, in.Create(&invoice{Cents: 2}).Error, tx.Commit()))
-			trips = append(trips, p.trips.Load())
-		}
-		if slices.Min(trips) != want {
-			t.Errorf("round trips: %v, want %d", trips, want)
-		}
 	})
 }
 

@@ -66,7 +66,7 @@ func (c *tripCounter) relay(client net.Conn, target string) {
 	replies.Go(func() { _, _ = io.Copy(client, server) })
 	trips := 0
 	inHandler := false
-	toggled := false // the transaction lasts until autocommit is on again
+	setLevel := false // the previous request has set the level of the next transaction
 	for buf := make([]byte, 64<<10); ; {
 		n, err := client.Read(buf)
 		if err != nil {
@@ -74,17 +74,16 @@ func (c *tripCounter) relay(client net.Conn, target string) {
 		}
 		trips++
 		request := bytes.ToLower(buf[:n]) // it may have several statements
-		begins := bytes.Contains(request, []byte("begin")) || bytes.Contains(request, []byte("set transaction isolation"))
-		turnsOff := bytes.Contains(request, []byte("autocommit = 0"))
-		if turnsOff || begins && !toggled {
+		starts := bytes.Contains(request, []byte("start transaction")) && !setLevel
+		setLevel = bytes.Contains(request, []byte("\x03set transaction isolation"))
+		if starts || setLevel || bytes.Contains(request, []byte("begin")) {
 			trips = 1
 			inHandler = false
 		}
-		toggled = turnsOff || toggled && !bytes.Contains(request, []byte("autocommit = 1"))
 		switch {
 		case bytes.Contains(request, []byte("marked update")):
 			inHandler = true
-		case inHandler && !toggled && bytes.Contains(request, []byte("commit")):
+		case inHandler && bytes.Contains(request, []byte("commit")):
 			c.note(trips)
 			inHandler = false
 		}
@@ -127,7 +126,7 @@ func openCounted(t *testing.T, kind, dsn string) *gormstore.Store {
 // The handler makes an update and an insert, each in gorm's default transaction.
 func TestRoundTripsOfAHandler(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"postgres": 3, "mariadb": 8, "own postgres": 8, "own mariadb": 14} {
+	for kind, want := range map[string]int{"postgres": 3, "mariadb": 5, "own postgres": 5, "own mariadb": 7} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var counter tripCounter
@@ -144,7 +143,7 @@ func TestRoundTripsOfAHandler(t *testing.T) {
 			}
 			s := newService(t, openCounted(t, kind, dsn))
 			if kind == "own mariadb" && !harness.Mentions(harness.Strings(t, s.db, "SELECT VERSION()"), "MariaDB") {
-				want -= 2 // MySQL keeps autocommit on
+				want++ // MySQL needs SET TRANSACTION
 			}
 			s.start(func(ctx context.Context, n int64) error {
 				update := s.db.WithContext(ctx).Model(&effect{}).Where("n = ?", n-1).Update("tenant", fmt.Sprint("marked update", n))

@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/tx/ahead"
 	"github.com/capbus/gocap/internal/sqltx/tx/commitguard"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
+	"github.com/capbus/gocap/internal/sqltx/tx/gormgiven"
 	"github.com/capbus/gocap/internal/sqltx/tx/loan"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 	"github.com/capbus/gocap/storage"
@@ -66,8 +67,8 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 		t.session.AllowBareWrites(&s.needsSavepoints)
 	}
 	_, err := s.d.WriteLock().Affected(ctx, t.tx)
-	if err == nil && s.guardsFromStart.Load() && !commitguard.IsOnlyForMessages(ctx) {
-		err = t.session.GuardFromStart(ctx, t.scope().Tx)
+	if err == nil && s.guardsAhead.Load() && !commitguard.IsOnlyForMessages(ctx) {
+		err = t.session.GuardAhead(ctx, t.scope().Tx)
 	}
 	if err == nil {
 		err = t.give(ctx)
@@ -140,8 +141,6 @@ func (t *inboxTx) give(ctx context.Context) (err error) {
 		return err
 	}
 	t.db = t.s.db.Session(&gorm.Session{NewDB: true, Context: context.WithValue(ctx, ownTxKey{}, t)})
-	t.db.ConnPool = t.given.Tx
-	t.db.Statement.ConnPool = t.given.Tx
-	t.db.PrepareStmt = false // the statements in gorm's cache belong to the plain pool
+	gormgiven.Use(t.db, t.given.Tx)
 	return nil
 }

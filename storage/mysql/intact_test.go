@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"gorm.io/gorm"
@@ -94,13 +95,21 @@ func TestGuardKeepsRowCount(t *testing.T) {
 	sqltest.Exec(t, s, "CREATE PROCEDURE updates() UPDATE business SET v = v + 1")
 	_, tx := beginGiven(t, s)
 	const update = "UPDATE business SET v = v + 1"
-	for _, statement := range []string{update, "SET @a = ROW_COUNT()", update, "GET DIAGNOSTICS @b = ROW_COUNT", "CALL updates()"} {
+	for _, statement := range []string{update, "SET @a = ROW_COUNT()", update, "GET DIAGNOSTICS @b = ROW_COUNT", update} {
 		must(t, errorOf(tx.ExecContext(t.Context(), statement)))
 	}
 	var counts string
 	must(t, tx.QueryRowContext(t.Context(), "SELECT CONCAT_WS(' ', @a, @b, ROW_COUNT())").Scan(&counts))
 	if counts != "5 5 5" {
 		t.Errorf("the counts are %s, want 5 each", counts)
+	}
+	result, err := tx.ExecContext(t.Context(), "CALL updates()")
+	must(t, err)
+	if n, err := result.RowsAffected(); n != 5 || err != nil {
+		t.Errorf("the procedure has changed %d rows, want 5: %v", n, err)
+	}
+	if err := tx.QueryRowContext(t.Context(), "SELECT ROW_COUNT()").Scan(&counts); err == nil || !strings.Contains(err.Error(), "RowsAffected") {
+		t.Errorf("after the procedure, the count is %s with the error %v, want a refusal", counts, err)
 	}
 }
 

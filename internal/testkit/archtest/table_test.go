@@ -72,6 +72,7 @@ func table() []row {
 		{pkg: "internal/sqltx"},
 		{pkg: "internal/message/contract", ours: downFrom("message", "transport"), testOurs: []string{"codec/*"}},
 		{pkg: nativetx, ours: downFrom("sqltx"), mods: []string{modGorm}},
+		{pkg: "internal/sqltx/tx/gormgiven", ours: downFrom("sqltx"), mods: []string{modGorm}},
 		{pkg: loan, ours: downFrom("sqltx"), mods: []string{modGorm}},
 		{pkg: "internal/schedule/calendar", mods: []string{modCron}},
 		{pkg: testkit + "*", ours: helpers("storage"), testOurs: []string{"storage/memstore"}},

@@ -8,17 +8,14 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/gormgiven"
 )
 
 // Uncover registers, once, a callback that must come before those of the application's plugins.
 func Uncover(db *gorm.DB) error {
-	const name = "gocap:uncover"
-	registering.Lock()
-	defer registering.Unlock()
-	if db.Callback().Raw().Get(name) != nil {
-		return nil
-	}
-	return registerFirst(db, name, uncover)
+	gormgiven.Registering.Lock()
+	defer gormgiven.Registering.Unlock()
+	return gormgiven.RegisterFirst(db, "gocap:uncover", uncover)
 }
 
 var errCacheInWrapper = errors.New("gocap: a gorm plugin has hidden a session's PrepareStmt in a wrapper, so the statement could bypass " +

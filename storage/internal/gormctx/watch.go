@@ -10,19 +10,19 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxpool"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/tx/gormgiven"
 )
 
 // Watch registers, once, the callbacks that every store needs.
 func Watch(db *gorm.DB) error {
 	const name = "gocap:watch_writes"
-	registering.Lock()
-	defer registering.Unlock()
+	gormgiven.Registering.Lock()
+	defer gormgiven.Registering.Unlock()
 	c := db.Callback()
 	if c.Raw().Get(name) != nil {
 		return nil
 	}
 	err := errors.Join(
-		registerFirst(db, "gocap:unprepare", unprepare),
 		c.Create().Register(name, watchWrite), c.Update().Register(name, watchWrite), c.Delete().Register(name, watchWrite),
 		c.Query().Register(name, watchWrite), c.Row().Register(name, watchWrite), c.Raw().Register(name, watchWrite),
 	)
@@ -35,24 +35,6 @@ func Watch(db *gorm.DB) error {
 		c.Update().Before("gorm:update").Register(last, expectLast),
 		c.Delete().Before("gorm:delete").Register(last, expectLast),
 	)
-}
-
-// registerFirst puts a callback before all that exist, for each kind of statement.
-func registerFirst(db *gorm.DB, name string, f func(*gorm.DB)) (err error) {
-	c := db.Callback()
-	for _, first := range []placement{
-		c.Create().Before("*"), c.Update().Before("*"), c.Delete().Before("*"), c.Query().Before("*"), c.Row().Before("*"), c.Raw().Before("*"),
-	} {
-		err = errors.Join(err, first.Register(name, f))
-	}
-	return err
-}
-
-// unprepare keeps a session on a ctxpool from using gorm's cache of prepared statements, which all sessions share.
-func unprepare(db *gorm.DB) {
-	if _, cached := db.Statement.ConnPool.(*gorm.PreparedStmtTX); cached && handleOf(db) != nil {
-		db.Statement.ConnPool = unprepared(db.Statement.ConnPool)
-	}
 }
 
 // watchWrite records a write beside the context's transaction.
@@ -72,7 +54,7 @@ func expectLast(db *gorm.DB) {
 	if !inTx || db.Error != nil || db.Statement.Context == nil || ctxtx.From(db.Statement.Context).Tx == nil || writesAfterwards(db.Statement.Schema) {
 		return
 	}
-	if _, isDefault := db.InstanceGet("gorm:started_transaction"); !isDefault || !ctxtx.FollowsContext(PoolOf(tx)) {
+	if _, isDefault := db.InstanceGet("gorm:started_transaction"); !isDefault || !ctxtx.FollowsContext(gormgiven.PoolOf(tx)) {
 		return
 	}
 	if scope, _, err := ctxpool.ScopeOf(tx); err == nil {

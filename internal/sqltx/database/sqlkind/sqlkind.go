@@ -71,7 +71,11 @@ func (x Syntax) ofOne(statement string) Kind {
 		if !x.hasWord(rest, 3, "TEMPORARY") {
 			return DDL
 		}
-	case "BEGIN", "START", "COMMIT", "ABORT":
+	case "BEGIN":
+		if x != MySQL || !x.hasWord(rest, 1, "NOT") { // BEGIN NOT ATOMIC opens a compound statement
+			return Control
+		}
+	case "START", "COMMIT", "ABORT":
 		return Control
 	case "END":
 		if x != MySQL { // there it only closes a compound statement

@@ -2,6 +2,7 @@ package txsession
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
@@ -12,14 +13,11 @@ import (
 // On MySQL, the text of some statements does not show whether they end the transaction. A procedure may commit, and
 // even begin another transaction. A savepoint precedes such a statement, and is gone afterwards if that has happened.
 //
-// Setting and releasing the savepoint reset ROW_COUNT() and the warnings. So while the driver's status shows a transaction,
-// the release waits for the first statement that may write. A statement that may read ROW_COUNT() gets no savepoint
-// of its own; a probe follows it instead.
+// Setting and releasing the savepoint reset ROW_COUNT(). So a statement whose text reads that gets no savepoint, and a
+// probe follows it instead. Where procedures may read it, the savepoint is set ahead of the application's statements.
 
 // CallRules are the Rules of a database with such statements.
 type CallRules interface {
-	// ReportsOpen reports, without a round trip, whether the last successful reply on conn has shown a transaction.
-	ReportsOpen(ctx context.Context, conn storage.Execer) bool
 	// IsConflict recognizes an error with which the database has rolled the transaction back.
 	IsConflict(err error) bool
 	// RefusesSavepoints recognizes the reply in an open transaction that can set no savepoint.
@@ -30,7 +28,10 @@ type CallRules interface {
 
 const callSavepoint = "SAVEPOINT cap_call"
 
-// callGuard is such a savepoint, whose release is still due.
+var errRowCountAfterCall = errors.New("gocap: ROW_COUNT() would be wrong, because gocap has checked the transaction after the previous " +
+	"statement; use RowsAffected of that statement's result")
+
+// callGuard is such a savepoint, after which no other has been set or ended.
 type callGuard struct {
 	tx    Tx
 	rules CallRules
@@ -39,90 +40,71 @@ type callGuard struct {
 	refused bool
 }
 
-// GuardFromStart is for a database whose procedures may read their caller's ROW_COUNT(). It sets one savepoint for the
-// whole transaction, and must precede the application's statements.
-func (s *Session) GuardFromStart(ctx context.Context, tx Tx) (err error) {
-	s.startGuard, err = newCallGuard(ctx, tx)
-	return err
+// GuardAhead is for a database whose procedures may read their caller's ROW_COUNT(). It must precede the
+// application's statements.
+func (s *Session) GuardAhead(ctx context.Context, tx Tx) error {
+	s.guardsAhead = true
+	return s.setCallGuard(ctx, tx)
 }
 
-func newCallGuard(ctx context.Context, tx Tx) (*callGuard, error) {
+func (s *Session) setCallGuard(ctx context.Context, tx Tx) error {
 	rules := tx.Rules.(CallRules)
 	_, err := tx.Conn.ExecContext(ctx, callSavepoint)
 	if err != nil && !rules.RefusesSavepoints(err) {
-		return nil, err
+		return err
 	}
-	return &callGuard{tx: tx, rules: rules, refused: err != nil}, nil
+	s.callGuard = &callGuard{tx: tx, rules: rules, refused: err != nil}
+	return nil
 }
 
-// setCallGuard precedes each statement, and does nothing for one that cannot end the transaction.
-func (s *Session) setCallGuard(ctx context.Context, r *request) (err error) {
-	tx := r.scope.Tx
-	_, hasCalls := tx.Rules.(CallRules)
-	r.mayCommit = hasCalls && s.seesAll && r.text != "" && !sqlkind.KeepsMySQLTx(r.text)
-	if !r.mayCommit {
+// guardCall precedes each statement, and sends nothing for one that cannot end the transaction.
+func (s *Session) guardCall(ctx context.Context, r *request) error {
+	if _, hasCalls := r.scope.Rules.(CallRules); !hasCalls || !s.seesAll || r.text == "" {
 		return nil
 	}
-	s.hasCalled = true
-	if s.startGuard == nil && !sqlkind.ReadsRowCount(r.text) {
-		s.callGuard, err = newCallGuard(ctx, tx)
+	if s.checkedCall && sqlkind.ReadsRowCount(r.text) {
+		return errRowCountAfterCall
 	}
-	return err
+	s.checkedCall = false
+	if r.kind >= sqlkind.Savepoint {
+		s.callGuard = nil
+	}
+	r.mayCommit = !sqlkind.KeepsMySQLTx(r.text)
+	if !r.mayCommit || s.callGuard != nil || sqlkind.ReadsRowCount(r.text) {
+		return nil
+	}
+	return s.setCallGuard(ctx, r.scope.Tx)
 }
 
-// mayFollowCallGuard reports whether a request can run before the release.
-func (r *request) mayFollowCallGuard() bool {
-	if sp := r.scope.sp.innermost(); sp != nil && sp.depth == 0 { // the release would remove its savepoint too
-		return false
-	}
-	if r.text == "" {
-		return r.kind == sqlkind.Read
-	}
-	return sqlkind.KeepsMySQLTx(r.text) && (r.kind == sqlkind.Read || sqlkind.ReadsRowCount(r.text))
-}
-
-// afterGuardedCall follows each statement, and gets its error.
-func (s *Session) afterGuardedCall(ctx context.Context, r *request, failed error) {
-	if s.callGuard == nil && !r.mayCommit {
+// checkCall follows each statement, and gets its error. It fails the transaction if that has ended.
+func (s *Session) checkCall(ctx context.Context, r *request, failed error) {
+	if !r.mayCommit || s.failure != nil {
 		return
 	}
 	tx := r.scope.Tx
 	rules := tx.Rules.(CallRules)
-	switch {
-	case rules.IsConflict(failed): // the server has reported its rollback
-		s.callGuard = nil
-	case failed == nil && rules.ReportsOpen(ctx, tx.Conn):
-	case s.callGuard != nil:
-		s.checkCallGuard(ctx)
-	case ctx.Err() == nil && tx.Rules.Effect(ctx, tx.Conn, failed) == Ended:
-		s.fail(tx, commitguard.ErrEndedUnseen)
-	}
-}
-
-// checkGuards is called when the application has run its last statement.
-func (s *Session) checkGuards(ctx context.Context) {
-	if s.startGuard != nil && s.hasCalled {
-		s.callGuard = s.startGuard
-		s.startGuard = nil
-	}
-	s.checkCallGuard(ctx)
-}
-
-// checkCallGuard releases the savepoint if that is due, and fails the transaction if it has gone.
-func (s *Session) checkCallGuard(ctx context.Context) {
 	guard := s.callGuard
-	if guard == nil || s.failure != nil {
+	s.callGuard = nil
+	if rules.IsConflict(failed) || failed != nil && ctx.Err() != nil { // the caller fails the transaction
 		return
 	}
-	s.callGuard = nil
+	s.checkedCall = true
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 	defer cancel()
-	err := guard.check(ctx)
-	if guard.rules.IsConflict(err) { // a Galera cluster reports it at any statement
+	var err error
+	if guard != nil {
+		err = guard.check(ctx)
+	} else if tx.Rules.Effect(ctx, tx.Conn, failed) == Ended {
+		err = commitguard.ErrEndedUnseen
+	}
+	if err == nil && s.guardsAhead {
+		err = s.setCallGuard(ctx, tx)
+	}
+	if rules.IsConflict(err) { // a Galera cluster reports it at any statement
 		err = fmt.Errorf("%w: %s", storage.ErrConflict, err.Error())
 	}
 	if err != nil {
-		s.fail(guard.tx, err)
+		s.fail(tx, err)
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// sqliteProbe is the statement of Check. It reaches a session if the application publishes in a wrapper of its transaction.
+const sqliteProbe = `BEGIN DEFERRED`
+
 // SQLite has the Rules of SQLite, with any driver.
 type SQLite struct{}
 
@@ -26,7 +29,7 @@ func (r SQLite) Effect(ctx context.Context, conn storage.Execer, _ error) Effect
 // makes that a syntax error on MySQL, where a plain BEGIN would commit a transaction passed by mistake.
 func (SQLite) Check(ctx context.Context, conn storage.Execer) error {
 	const genericError = 1
-	_, err := conn.ExecContext(ctx, `BEGIN DEFERRED`)
+	_, err := conn.ExecContext(ctx, sqliteProbe)
 	if err == nil {
 		_, err = conn.ExecContext(ctx, `ROLLBACK`)
 		return errors.Join(fmt.Errorf("%w: the database has rolled it back", storage.ErrTxDone), err)
