@@ -48,6 +48,7 @@ const (
 	tenantkey = "idempotency/internal/tenantkey"
 	lasterror = "internal/message/lasterror"
 	nativetx  = "internal/sqltx/tx/nativetx"
+	gormgiven = "internal/sqltx/tx/gormgiven"
 	loan      = "internal/sqltx/tx/loan"
 )
 
@@ -72,7 +73,7 @@ func table() []row {
 		{pkg: "internal/sqltx"},
 		{pkg: "internal/message/contract", ours: downFrom("message", "transport"), testOurs: []string{"codec/*"}},
 		{pkg: nativetx, ours: downFrom("sqltx"), mods: []string{modGorm}},
-		{pkg: "internal/sqltx/tx/gormgiven", ours: downFrom("sqltx"), mods: []string{modGorm}},
+		{pkg: gormgiven, ours: downFrom("sqltx"), mods: []string{modGorm}},
 		{pkg: loan, ours: downFrom("sqltx"), mods: []string{modGorm}},
 		{pkg: "internal/schedule/calendar", mods: []string{modCron}},
 		{pkg: testkit + "*", ours: helpers("storage"), testOurs: []string{"storage/memstore"}},
@@ -177,7 +178,7 @@ func table() []row {
 		adapter("storage/memstore", "storage/storagetest"),
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
-		{pkg: "storage/internal/gormctx", ours: helpers(), mods: []string{modGorm}},
+		{pkg: "storage/internal/gormctx", ours: helpers(gormgiven), mods: []string{modGorm}},
 		{pkg: "storage/internal/gormlog", ours: []string{"storage/internal/gormctx"}, mods: []string{modGorm}},
 
 		// Programs. Nothing imports them.
@@ -204,11 +205,11 @@ func adapter(pkg, suite string, mods ...string) row {
 	contract, _, _ := strings.Cut(pkg, "/")
 	r := row{pkg: pkg, ours: helpers(contract, pkg), mods: mods, testOurs: []string{suite}}
 	if slices.Contains(mods, "*") {
-		r.ours = append(r.ours, drivers, nativetx, loan)
+		r.ours = append(r.ours, drivers, nativetx, loan, gormgiven)
 	}
 	switch pkg {
 	case "storage/gormstore/*":
-		r.ours = append(r.ours, nativetx, loan)
+		r.ours = append(r.ours, nativetx, loan, gormgiven)
 	case "storage/*":
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	case "transport/*":
