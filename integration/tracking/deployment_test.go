@@ -147,7 +147,7 @@ func cancelWhileSilent(t *testing.T, d database) map[string]time.Duration {
 	for statement, call := range map[string]func(context.Context) error{
 		"CAP_PROCESSED": tr.Migrate,
 		"DELETE":        func(ctx context.Context) error { _, err := tr.Purge(ctx); return err },
-		"SAVEPOINT":     func(ctx context.Context) error { return tr.Once(ctx, "a", nothing) },
+		"INSERT":        func(ctx context.Context) error { return tr.Once(ctx, "a", nothing) },
 		"COMMIT":        func(ctx context.Context) error { return tr.Once(ctx, "b", nothing) },
 		"ROLLBACK":      func(ctx context.Context) error { return tr.Once(ctx, "c", fail) },
 		"ROLLBACK TO":   func(ctx context.Context) error { return tr.In(tx).Once(ctx, "d", fail) },
