@@ -211,7 +211,7 @@ func TestTwoReleasesThatEachMoveAHandlerKeepReceiving(t *testing.T) {
 		m.send(3)
 		m.must(first.Stop(m.Context()))
 		m.send(3)
-		pass(3 * time.Second)
+		pass(time.Minute) // both instances poll the order, and one that lacks the topic puts a row back for a random time
 		m.wantCalls(&m.handled, m.sent...)
 		m.sent = nil
 		m.must(superseded.Stop(m.Context()))
