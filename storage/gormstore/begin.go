@@ -74,7 +74,7 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 		err = t.give(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(err, t.Rollback())
+		return nil, errors.Join(err, t.Rollback()) //nolint:contextcheck // the transaction has the context
 	}
 	return t, nil
 }

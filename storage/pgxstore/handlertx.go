@@ -34,11 +34,12 @@ func (h *handlerTx) Rollback(context.Context) error {
 
 // admit refuses a statement that would end the transaction, or that may write inside a tracker's Once.
 func (t *transaction) admit(ctx context.Context, query string) error {
-	switch kind := sqlkind.Postgres.Of(query); {
-	case kind == sqlkind.Control:
+	kind := sqlkind.Postgres.Of(query)
+	if kind == sqlkind.Control {
 		t.rollback(errByApplication)
 		return t.usable()
-	case kind == sqlkind.Write, kind == sqlkind.Unknown:
+	}
+	if kind == sqlkind.Write || kind == sqlkind.Unknown {
 		return ctxtx.CheckWrite(ctx, t.ctx)
 	}
 	return nil
