@@ -12,8 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
+	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -63,7 +66,10 @@ func TestStructuredCloudEventIsOpenedOnlyForAHandlerOfItsData(t *testing.T) {
 
 	checkDecoded[struct{ Data testrig.Invoice }](t, none, event, decoded{handled: "{{order 5}}"})
 	checkDecoded[struct{ ID, Type, Subject string }](t, none, event, decoded{handled: "{event placed }"})
-	checkDecoded[struct{ ID string }](t, none, event, decoded{handled: "{event}", warned: "fits both"})
+	checkDecoded[struct{ ID string }](t, none, event, decoded{failed: "fits both"})
+	checkDecoded[struct{ ID, SpecVersion string }](t, none, event, decoded{handled: "{event 1.0}"})
+	checkDecoded[struct{ ID string }](t, none, head+`"data":{"amount":5}}`, decoded{handled: "{event}"})
+	checkDecoded[struct{ ID, Type, Region string }](t, none, event, decoded{handled: "{event placed }", warned: "fits neither"})
 	checkDecoded[map[string]json.RawMessage](t, none, event, decoded{handled: "specversion"})
 	checkDecoded[string](t, none, event, decoded{handled: event}, subscribe.Codec(transport.Bytes))
 }
@@ -79,7 +85,76 @@ func TestMassTransitEnvelopeFailsUnlessTheStructFitsIt(t *testing.T) {
 	}](t, none, envelope, decoded{failed: "MassTransit envelope"})
 	checkDecoded[struct{ Message testrig.Invoice }](t, none, envelope, decoded{handled: "{{order 5}}"})
 	checkDecoded[struct{ MessageID string }](t, none, envelope, decoded{handled: "{m}"})
+	checkDecoded[struct{ CorrelationID string }](t, none, envelope, decoded{failed: "fits both"})
+	checkDecoded[struct {
+		CorrelationID string
+		MessageType   []string
+	}](t, none, envelope, decoded{handled: "{c [urn:message:Shop:Invoice]}"})
 	checkDecoded[testrig.Invoice](t, none, `{"id":"urn:message:1"}`, decoded{handled: "{urn:message:1 0}"})
+}
+
+func TestBodyWithTheFieldsInAnIgnoredMemberCannotBeDecoded(t *testing.T) {
+	t.Parallel()
+	type payment struct {
+		ID        string
+		Cents     int
+		EventType string `json:"eventType,omitempty"`
+	}
+	type typedPayment struct {
+		ID, EventType string
+		Cents         int
+	}
+	const debezium = `{"source":{"id":"db"},"payload":{"id":"order","cents":500},"eventType":"paid"}`
+	var none cap.Options
+	wrapped := decoded{failed: `only in its member "payload"`}
+	checkDecoded[payment](t, none, debezium, wrapped)
+	checkDecoded[*payment](t, none, debezium, wrapped)
+	checkDecoded[typedPayment](t, none, debezium, wrapped)
+	checkDecoded[payment](t, none, debezium, wrapped, subscribe.Codec(interopjson.Codec{}))
+	checkDecoded[payment](t, none, `{"payload":{"id":"order","cents":500}}`, wrapped)
+
+	checkDecoded[struct{ Payload payment }](t, none, debezium, decoded{handled: "{{order 500 }}"})
+	checkDecoded[struct{ EventType string }](t, none, debezium, decoded{handled: "{paid}"})
+	checkDecoded[struct {
+		EventType string
+		ID        string `json:",omitempty"`
+		Cents     int    `json:",omitzero"`
+	}](t, none, debezium, decoded{handled: "{paid  0}"})
+	checkDecoded[struct {
+		typedPayment
+
+		Payload json.RawMessage
+	}](t, none, debezium, decoded{handled: "{{ paid 0}"})
+	checkDecoded[struct {
+		typedPayment
+
+		Others map[string]any `json:",embed"`
+	}](t, none, debezium, decoded{handled: "cents:500"})
+	checkDecoded[payment](t, none, `{"id":"refund","order":{"id":"order","cents":500}}`, decoded{handled: "{refund 0 }"})
+	checkDecoded[payment](t, none, `{"id":"","cents":0,"eventType":"reset","before":{"id":"order","cents":500}}`, decoded{handled: "{ 0 reset}"})
+	checkDecoded[payment](t, none, `{"eventType":"ping","source":{"id":"db"}}`, decoded{handled: "{ 0 ping}"})
+}
+
+func TestStructMayEmbedTheModelOfGorm(t *testing.T) {
+	t.Parallel()
+	type account struct {
+		gorm.Model
+
+		Cents int
+	}
+	type deletableAccount struct {
+		account
+
+		DeletedAt gorm.DeletedAt `json:"deleted_at"`
+	}
+	const deleted = `{"id":1,"cents":500,"deleted_at":"2026-01-02T00:00:00Z"}`
+	var none cap.Options
+	handled := decoded{handled: "} 500}"}
+	checkDecoded[account](t, none, `{"id":1,"cents":500,"created_at":"2026-01-02T00:00:00Z","updated_at":"2026-01-02T00:00:00Z","deleted_at":null}`, handled)
+	checkDecoded[account](t, none, `{"id":1,"cents":500,"owner":{"ID":2,"CreatedAt":null,"UpdatedAt":null,"DeletedAt":null}}`, handled)
+	checkDecoded[account](t, none, deleted, decoded{failed: "declare it in your own struct"})
+	checkDecoded[deletableAccount](t, none, deleted, decoded{handled: "{2026-01-02 00:00:00 +0000 UTC true}"})
+	checkDecoded[struct{ CreatedAt time.Time }](t, none, `{"created_at":"2026-01-02T00:00:00Z"}`, decoded{failed: `json:"created_at"`})
 }
 
 func TestGzipIsExpandedForAHandlerThatCannotTakeIt(t *testing.T) {

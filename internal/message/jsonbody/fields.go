@@ -23,6 +23,7 @@ type Field struct {
 	Index   []int // for reflect.Value.FieldByIndex
 	Depth   int   // the number of embedded structs around it
 	Omitted bool  // it may be left out, by omitempty, omitzero or a nil embedded pointer
+	OfGorm  bool  // it is a field of gorm.Model, to which no program can add a tag
 
 	Shadowed bool // JSON leaves it out, because another field with its name prevails
 	Clashes  bool // JSON leaves it out, together with its equals of that name
@@ -47,6 +48,7 @@ func Fields(t reflect.Type) (fields []Field) {
 				fields = append(fields, Field{
 					Name: cmp.Or(name, f.Name), Type: f.Type, Tagged: name != "", Quoted: strings.Contains(options, "string"), Fallback: fallback,
 					GoName: f.Name, Index: index, Depth: inherited[i].Depth, Omitted: inherited[i].Omitted || strings.Contains(options, "omit"),
+					OfGorm: structs[i].PkgPath() == "gorm.io/gorm" && structs[i].Name() == "Model",
 				})
 			case !isRepeated:
 				structs = append(structs, inner)

@@ -44,6 +44,7 @@ func TestSpelling(t *testing.T) {
 		`{"AmountCents":1,"parts":[{"amount_cents":5}]}`:   `json:"amount_cents"`,
 		`{"_id":2,"id":1}`:                                 "",
 		`{"amount_cents":5,"amountCents":5}`:               "",
+		`{"amount_cents":null}`:                            "",
 		`{"_version":1}`:                                   "",
 		`{"vat_id":"a"}`:                                   "",
 		`{"vatId":"a"}`:                                    "",
