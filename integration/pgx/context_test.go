@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage/pgxstore"
@@ -80,6 +81,33 @@ func TestPoolHookSeesTheHandlersTenant(t *testing.T) {
 			}))
 			s.wantEffects(t, len(want), want)
 		})
+	}
+}
+
+func TestPoolHookSetsTheHandlersTenantBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s := newService(t, prepareTenant, func(c *pgxpool.Config) {
+		// In turn, the hook's statement and the transaction get different server connections.
+		pooler := testenv.StartPgBouncer(t, c.ConnString(), "server_round_robin=1")
+		conn, err := pgx.ParseConfig("postgres://postgres@" + pooler.Addr + "/" + c.ConnConfig.Database + "?sslmode=disable&default_query_exec_mode=exec")
+		harness.Must(t, err)
+		c.ConnConfig = conn
+		c.MaxConns = 10
+	})
+	bus := s.start(t, func(o *cap.Options) { o.TenantHeader = "tenant" }, harness.WithSubscriptions(harness.Subscribe("t", pgxstore.Handle(recordTenant))))
+	var want []string
+	harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) (err error) {
+		for i, id := range numbers(200) {
+			tenant := []string{"acme", "zeta", ""}[i%3]
+			want = append(want, id+" as "+tenant)
+			err = errors.Join(err, bus.Publish(cap.ContextWithTenant(ctx, tenant), tx, "t", id))
+		}
+		return err
+	}))
+	s.wantEffects(t, len(want), want)
+	if risks := s.store.Risks(); len(risks) > 0 {
+		t.Errorf("got the risks %v, want none", risks)
 	}
 }
 

@@ -3,7 +3,6 @@ package pgxstore_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -57,22 +56,25 @@ func TestInsertsStayPreparedOnlyWithoutAPooler(t *testing.T) {
 	}
 }
 
-func TestAHookBehindAPoolerIsARisk(t *testing.T) {
+func TestAHookThatFailsInTheTransactionLeavesNoConnectionInUse(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	hook := func(c *pgxpool.Config) {
-		c.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
-	}
-	for name, c := range map[string]struct {
-		site *site
-		want bool
-	}{
-		"both":          {siteAt(t, behindPgBouncer(t, newDatabase(t)), hook), true},
-		"only a pooler": {siteAt(t, behindPgBouncer(t, newDatabase(t))), false},
-		"only a hook":   {siteAt(t, newDatabase(t), hook), false},
-	} {
-		if risks := fmt.Sprint(c.site.Risks()); strings.Contains(risks, "PrepareConn") != c.want {
-			t.Errorf("with %s, the risks are %q", name, risks)
+	for want, statement := range map[string]string{"must not commit": "COMMIT", "has failed": "SELECT 1/0", "has refused": ""} {
+		s := siteAt(t, behindPgBouncer(t, newDatabase(t)), func(c *pgxpool.Config) {
+			c.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+				if conn.PgConn().TxStatus() != 'T' {
+					return true, nil
+				}
+				_, err := conn.Exec(ctx, statement)
+				return statement != "", err
+			}
+		})
+		err := s.attempt(t.Context(), func(context.Context, pgx.Tx) error { return errors.New("the handler ran") })
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		if n := s.count(t, "pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'"); n > 0 {
+			t.Errorf("after %v, %d transactions are open", err, n)
 		}
 	}
 }

@@ -40,8 +40,6 @@ type Driver interface {
 	// the driver assumes that they do.
 	// It asks through db, which need not wait behind requests while the pool is crowded.
 	DetectPooler(ctx context.Context, db gorm.ConnPool) error
-	// Risks is storage.Auditor's, for the settings of the pool.
-	Risks() []string
 
 	// Heartbeat runs a statement even if the pool is exhausted, and returns how many rows it changed.
 	Heartbeat(ctx context.Context, query string, args ...any) (int64, error)
