@@ -179,6 +179,27 @@ func TestFlushReportsUnsentMessages(t *testing.T) {
 	}
 }
 
+func TestFlushAndStopQuoteNoKeyOrHeaderValue(t *testing.T) {
+	t.Parallel()
+	const personal = "ann@example.invalid"
+	for _, cause := range []error{transport.ErrUnavailable, transport.ErrUnroutable, transport.ErrBusy, transport.ErrRejected} {
+		synctest.Test(t, func(t *testing.T) {
+			var log testrig.LockedBuffer
+			opts := cap.Options{Logger: log.Logger()}
+			r, f := testrig.New(t, opts).WithFaults(t, opts, subscribe.To("t", testrig.NewJournal().Handler))
+			f.Set(cause, "Send", "Transport.Check")
+			testrig.MustDo(t, r.Started(t).Publish(t.Context(), cap.NoTx, "t", "m", cap.WithKey(personal), cap.WithHeader("mail", personal)))
+			err := r.Flush(t.Context())
+			if !errors.Is(err, cause) {
+				t.Errorf("Flush returned %v, want %v", err, cause)
+			}
+			if said := fmt.Sprint(err, r.Health(t.Context()), r.Stop(t.Context()), log.String()); strings.Contains(said, personal) {
+				t.Errorf("after %v, the errors, the health or the log quote the value: %s", cause, said)
+			}
+		})
+	}
+}
+
 func TestFlushWaitsOutAnOutageLongerThanTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
