@@ -22,14 +22,13 @@ import (
 // and Logger either here or in Options. ProvideStorage and ProvideTransport put an
 // adapter into the container.
 //
-// fx silently omits an optional value whose constructor has a missing dependency, so
-// prefer a constructor of Options without parameters.
+// Options are required, because fx silently omits an optional value whose constructor has a
+// missing dependency.
 type ModuleParams struct {
 	fx.In
 
 	Lifecycle     fx.Lifecycle
-	Options       Options                  `optional:"true"`
-	OptionsAt     *Options                 `optional:"true"` // only to report a pointer, which fx would otherwise ignore
+	Options       Options
 	Storage       storage.Storage          `optional:"true"`
 	Transport     transport.Transport      `optional:"true"`
 	Logger        *slog.Logger             `optional:"true"`
@@ -77,10 +76,6 @@ func Module(p ModuleParams) (ModuleResult, error) {
 // options puts together what is given in Options and by the container.
 func (p ModuleParams) options() (Options, error) {
 	o := p.Options
-	if p.OptionsAt != nil && reflect.ValueOf(o).IsZero() {
-		return o, errors.New("the container provides Options as a pointer, but a value is required: fx.Supply(cap.Options{…}), " +
-			"or a constructor that returns cap.Options")
-	}
 	err := errors.Join(
 		pick(&o.Storage, p.Storage, "Storage", "storage.Storage"),
 		pick(&o.Transport, p.Transport, "Transport", "transport.Transport"),
@@ -155,7 +150,7 @@ func Handlers(ctors ...any) fx.Option {
 		}
 		opts = append(opts, fx.Provide(fx.Annotate(ctor, fx.ResultTags(tag)), fx.Private))
 	}
-	return fx.Options(append(opts, fx.Invoke(fx.Annotate(serve, fx.ParamTags("", `optional:"true"`, group))))...)
+	return fx.Options(append(opts, fx.Invoke(fx.Annotate(serve, fx.ParamTags("", "", group))))...)
 }
 
 // Schedules adds recurring messages to Options.Schedules of the bus of Module, and makes fx build
@@ -173,9 +168,6 @@ func Schedules(schedules ...Schedule) fx.Option {
 //
 // Each call has a private value group, so two buses do not see each other's handlers.
 func serve(lc fx.Lifecycle, b *Bus, subs []subscribe.Subscription) error {
-	if b == nil {
-		return errors.New("cap: Handlers: there is no *cap.Bus to serve them; fx.Provide(cap.Module), in the same fx.Module or one around it, provides it")
-	}
 	var errs []error
 	for _, s := range subs {
 		errs = append(errs, s.Validate())

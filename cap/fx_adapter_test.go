@@ -72,7 +72,7 @@ func TestSubscriptionsWithoutABusAreReported(t *testing.T) {
 			cap.SetDefault(nil) // an earlier case may have left a stopped bus
 			subscribe.Default = &subscribe.Registry{}
 			cap.Subscribe("a", testrig.Discard[int], subscribe.Group("g"))
-			app := fx.New(fx.NopLogger, fx.Provide(cap.Module), invoke,
+			app := fx.New(fx.NopLogger, fx.Supply(cap.Options{}), fx.Provide(cap.Module), invoke,
 				cap.ProvideStorage(memstore.New, memstore.Config{}), cap.ProvideTransport(memqueue.New, memqueue.Config{}))
 			if err := app.Start(t.Context()); err != nil {
 				t.Fatal(err)

@@ -40,22 +40,22 @@ func TestWhatIsMissingOrGivenTwiceIsNamed(t *testing.T) {
 		says, not []string
 	}{
 		"nothing": {
-			nil,
+			[]fx.Option{options()},
 			[]string{"cap: Module", "Options.Storage: is required", "Options.Transport: is required"},
 			nil,
 		},
 		"storage of its own type": { // the container does not see that it is a storage.Storage
-			[]fx.Option{fx.Provide(testrig.NewStore), as[transport.Transport](testrig.NewQueue)},
+			[]fx.Option{options(), fx.Provide(testrig.NewStore), as[transport.Transport](testrig.NewQueue)},
 			[]string{"Options.Storage: is required", storageSays, "cap.ProvideStorage("},
 			[]string{"Options.Transport"},
 		},
 		"transport of its own type": {
-			[]fx.Option{as[storage.Storage](testrig.NewStore), fx.Provide(testrig.NewQueue)},
+			[]fx.Option{options(), as[storage.Storage](testrig.NewStore), fx.Provide(testrig.NewQueue)},
 			[]string{"Options.Transport: is required", transportSays, "cap.ProvideTransport("},
 			[]string{"Options.Storage"},
 		},
 		"a storage with a missing dependency": {
-			[]fx.Option{fx.Provide(func(string) storage.Storage { return testrig.NewStore() }), as[transport.Transport](testrig.NewQueue)},
+			[]fx.Option{options(), fx.Provide(func(string) storage.Storage { return testrig.NewStore() }), as[transport.Transport](testrig.NewQueue)},
 			[]string{storageSays, "missing dependency"},
 			nil,
 		},
@@ -161,11 +161,21 @@ func TestOptionsAsAPointerAreRefused(t *testing.T) {
 	t.Parallel()
 	opts := &cap.Options{DefaultGroupName: "shop", Registry: &subscribe.Registry{}}
 	given := fx.Options(fx.NopLogger, as[storage.Storage](testrig.NewStore), as[transport.Transport](testrig.NewQueue), fx.Provide(cap.Module), noHandlers())
-	if err := fx.New(fx.Supply(opts), given).Err(); err == nil || !strings.Contains(err.Error(), "fx.Supply(cap.Options{…})") {
+	if err := fx.New(fx.Supply(opts), given).Err(); err == nil || !strings.Contains(err.Error(), "missing type: gocap.Options (did you mean *gocap.Options?)") {
 		t.Errorf("a pointer alone: %v", err)
 	}
 	value := fx.Provide(func(o *cap.Options) cap.Options { return *o })
 	if err := fx.New(fx.Supply(opts), value, given).Err(); err != nil {
 		t.Errorf("a pointer of which a constructor makes the value: %v", err)
+	}
+}
+
+func TestMissingDependencyOfTheOptionsIsReported(t *testing.T) {
+	t.Parallel()
+	type environment string
+	newOptions := func(e environment) cap.Options { return cap.Options{Version: string(e)} }
+	err := fx.New(fx.NopLogger, adapters(), fx.Provide(newOptions, cap.Module), noHandlers()).Err()
+	if err == nil || !strings.Contains(err.Error(), "missing type: cap_test.environment") {
+		t.Errorf("got %v, want an error that names the dependency", err)
 	}
 }

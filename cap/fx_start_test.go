@@ -117,7 +117,7 @@ func TestABusThatDoesNotStartIsNotTheDefault(t *testing.T) { //nolint:parallelte
 	}
 	var bus *cap.Bus
 	app := func(opts ...fx.Option) *fx.App {
-		return fx.New(fx.NopLogger, adapters(), fx.Provide(cap.Module), noHandlers(), fx.Populate(&bus), fx.Options(opts...))
+		return fx.New(fx.NopLogger, fx.Supply(cap.Options{}), adapters(), fx.Provide(cap.Module), noHandlers(), fx.Populate(&bus), fx.Options(opts...))
 	}
 	if err := app(fx.Invoke(func() error { return errors.New("no") })).Err(); err == nil || bus == nil || cap.Default() != nil {
 		t.Errorf("fx.New: %v; the default bus is %p", err, cap.Default())
