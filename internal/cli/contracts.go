@@ -16,7 +16,7 @@ func (a *app) contractsCommand() *cobra.Command {
 		Long: `Compare the AsyncAPI files that captest.Contract has written. It needs no database.
 
 It exits with 3 for a field that is read but never written, and for types that do not fit.
-It also lists subscriptions without a publisher, and what it could not check.`,
+It also lists optional fields and subscriptions without a publisher, and what it could not check.`,
 		Example: "  gocap contracts */asyncapi.json",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    a.run(a.checkContracts),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -18,6 +19,7 @@ type Kind string
 const (
 	Unwritten   Kind = "never-written"
 	Mismatch    Kind = "wrong-type"
+	AlwaysEmpty Kind = "always-empty" // an optional field that no publisher writes
 	NoPublisher Kind = "no-publisher"
 	NotChecked  Kind = "not-checked"
 )
@@ -84,6 +86,7 @@ func check(all []*Contract) (findings []Finding) {
 
 func checkReader(all []*Contract, path string, r message) (findings []Finding) {
 	var others []string
+	var unfilled []Finding
 	byTopic := map[string][]*comparison{}
 	for _, writer := range all {
 		for _, w := range writer.withAction(actionSend) {
@@ -96,6 +99,9 @@ func checkReader(all []*Contract, path string, r message) (findings []Finding) {
 			for _, d := range c.found {
 				findings = append(findings, Finding{d.kind, w.Topic, d.field, path, writer.path, d.detail})
 			}
+			for _, d := range c.unfilled {
+				unfilled = append(unfilled, Finding{Kind: d.kind, Topic: r.Topic, Field: d.field, Reader: path, Detail: d.detail})
+			}
 		}
 	}
 	if len(byTopic) == 0 {
@@ -105,10 +111,24 @@ func checkReader(all []*Contract, path string, r message) (findings []Finding) {
 		}
 		return []Finding{{Kind: NoPublisher, Topic: r.Topic, Reader: path, Detail: detail}}
 	}
+	findings = append(findings, writtenByNone(unfilled, byTopic)...)
 	// The struct of a pattern may have the fields of all its topics.
 	return slices.DeleteFunc(findings, func(f Finding) bool {
 		return f.Kind == Unwritten && belongsToAnotherTopic(f, byTopic)
 	})
+}
+
+// writtenByNone returns one finding for each field that no publisher may write.
+func writtenByNone(unfilled []Finding, byTopic map[string][]*comparison) (findings []Finding) {
+	all := slices.Concat(slices.Collect(maps.Values(byTopic))...)
+	for _, f := range unfilled {
+		isWritten := slices.ContainsFunc(all, func(c *comparison) bool { return c.mayWrite(f.Field) })
+		isListed := slices.ContainsFunc(findings, func(listed Finding) bool { return listed.Field == f.Field })
+		if !isWritten && !isListed {
+			findings = append(findings, f)
+		}
+	}
+	return findings
 }
 
 // belongsToAnotherTopic is false if the publishers of the finding's own topic disagree about its field.

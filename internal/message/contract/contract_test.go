@@ -91,7 +91,7 @@ func TestComparisons(t *testing.T) {
 		"joined words":   {use[struct{ At, Amountcents int64 }](), plain, Unwritten, `did you mean "Amountcents"`, true},
 		"other spelling": {use[struct{ At, Cent int64 }](), plain, Unwritten, `did you mean "Cent"`, true},
 		"nested":         {use[[]map[string]renamed](), use[[]map[string]cents[int]](), Unwritten, "field [].*.Cents", true},
-		"optional":       {use[renamed](), use[optional](), "", "", true},
+		"optional":       {use[renamed](), use[cents[*int64]](), AlwaysEmpty, `did you mean "AmountCents"`, true},
 		"added":          {use[extended](), plain, "", "", false},
 		"nullable":       {use[optional](), plain, "", "", true},
 		"text keys":      {use[map[string]int](), use[map[int]int](), NotChecked, "keys", true},
@@ -156,6 +156,29 @@ func TestAPatternNeedsEachFieldFromSomeTopic(t *testing.T) {
 		findings := check([]*Contract{stored(t, reader, sent(use[cents[snake]]()), sent(c.second))})
 		if slices.ContainsFunc(findings, Finding.Breaks) != c.breaks {
 			t.Errorf("%s: %v", name, findings)
+		}
+	}
+}
+
+func TestAnOptionalFieldIsListedIfNoPublisherWritesIt(t *testing.T) {
+	t.Parallel()
+	type product struct {
+		ID string `json:"productId,omitempty"`
+	}
+	reader := with(use[product](), "order.*")
+	for name, c := range map[string]struct {
+		second msgtype.Use
+		listed int
+	}{
+		"neither has it":         {use[renamed](), 1},
+		"one has it":             {use[product](), 0},
+		"another topic has it":   {with(use[product](), "order.paid"), 0},
+		"raw JSON might have it": {use[json.RawMessage](), 0},
+	} {
+		findings := check([]*Contract{stored(t, reader, sent(use[struct{ ID string }]()), sent(c.second))})
+		findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Kind == NotChecked })
+		if len(findings) != c.listed || c.listed > 0 && (findings[0].Field != "productId" || findings[0].Breaks()) {
+			t.Errorf("%s: got %v, want %d findings that break nothing", name, findings, c.listed)
 		}
 	}
 }

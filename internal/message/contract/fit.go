@@ -27,7 +27,8 @@ type comparison struct {
 	// which may need every field under its exact name.
 	anyReader bool
 	found     []difference
-	written   []string // the reader's fields that the writer has
+	written   []string     // the reader's fields that the writer has
+	unfilled  []difference // its optional fields that the writer lacks
 }
 
 // mayWrite reports whether a field is written, or is within a part that was not checked.
@@ -150,12 +151,14 @@ func (c *comparison) compareFields(field string, written []string, w, r *schema)
 		}
 		c.compare(field+"."+target, w.Properties[name], r.Properties[target])
 	}
-	if !c.anyReader {
-		read = r.Required
-	}
 	for _, name := range read {
-		if !filled[name] {
+		switch {
+		case filled[name]:
+		case c.anyReader || slices.Contains(r.Required, name):
 			c.add(Unwritten, field+"."+name, "it is not written"+renameSuggestion(name, unread))
+		default:
+			detail := "no publisher writes it" + renameSuggestion(name, unread)
+			c.unfilled = append(c.unfilled, difference{AlwaysEmpty, strings.TrimPrefix(field+"."+name, "."), detail})
 		}
 	}
 }
