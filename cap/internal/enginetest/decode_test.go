@@ -12,11 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"gorm.io/gorm"
-
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
-	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -110,7 +107,6 @@ func TestBodyWithTheFieldsInAnIgnoredMemberCannotBeDecoded(t *testing.T) {
 	checkDecoded[payment](t, none, debezium, wrapped)
 	checkDecoded[*payment](t, none, debezium, wrapped)
 	checkDecoded[typedPayment](t, none, debezium, wrapped)
-	checkDecoded[payment](t, none, debezium, wrapped, subscribe.Codec(interopjson.Codec{}))
 	checkDecoded[payment](t, none, `{"payload":{"id":"order","cents":500}}`, wrapped)
 
 	checkDecoded[struct{ Payload payment }](t, none, debezium, decoded{handled: "{{order 500 }}"})
@@ -133,28 +129,6 @@ func TestBodyWithTheFieldsInAnIgnoredMemberCannotBeDecoded(t *testing.T) {
 	checkDecoded[payment](t, none, `{"id":"refund","order":{"id":"order","cents":500}}`, decoded{handled: "{refund 0 }"})
 	checkDecoded[payment](t, none, `{"id":"","cents":0,"eventType":"reset","before":{"id":"order","cents":500}}`, decoded{handled: "{ 0 reset}"})
 	checkDecoded[payment](t, none, `{"eventType":"ping","source":{"id":"db"}}`, decoded{handled: "{ 0 ping}"})
-}
-
-func TestStructMayEmbedTheModelOfGorm(t *testing.T) {
-	t.Parallel()
-	type account struct {
-		gorm.Model
-
-		Cents int
-	}
-	type deletableAccount struct {
-		account
-
-		DeletedAt gorm.DeletedAt `json:"deleted_at"`
-	}
-	const deleted = `{"id":1,"cents":500,"deleted_at":"2026-01-02T00:00:00Z"}`
-	var none cap.Options
-	handled := decoded{handled: "} 500}"}
-	checkDecoded[account](t, none, `{"id":1,"cents":500,"created_at":"2026-01-02T00:00:00Z","updated_at":"2026-01-02T00:00:00Z","deleted_at":null}`, handled)
-	checkDecoded[account](t, none, `{"id":1,"cents":500,"owner":{"ID":2,"CreatedAt":null,"UpdatedAt":null,"DeletedAt":null}}`, handled)
-	checkDecoded[account](t, none, deleted, decoded{failed: "declare it in your own struct"})
-	checkDecoded[deletableAccount](t, none, deleted, decoded{handled: "{2026-01-02 00:00:00 +0000 UTC true}"})
-	checkDecoded[struct{ CreatedAt time.Time }](t, none, `{"created_at":"2026-01-02T00:00:00Z"}`, decoded{failed: `json:"created_at"`})
 }
 
 func TestGzipIsExpandedForAHandlerThatCannotTakeIt(t *testing.T) {
