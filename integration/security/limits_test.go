@@ -1,6 +1,7 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -33,6 +34,7 @@ import (
 type limitCase struct {
 	name     string
 	topic    string
+	pattern  string // of its subscription, if that cannot be the topic
 	body     []byte
 	opts     []cap.PublishOption
 	wantText []string // the error has; none: it is taken
@@ -77,7 +79,12 @@ func limitCases() []limitCase {
 		}
 		return opts
 	}
-	all := texts("topic", "at most 255", func(text string) limitCase { return limitCase{topic: text} })
+	all := texts("topic", "at most 255", func(text string) limitCase {
+		if strings.TrimSpace(text) != text {
+			return limitCase{topic: text + ".spaced." + text, pattern: "*.spaced.*"}
+		}
+		return limitCase{topic: text}
+	})
 	all = append(all, texts("key", "1 to 255", func(text string) limitCase {
 		return limitCase{topic: "t", opts: []cap.PublishOption{cap.WithKey(text)}, header: transport.HeaderKey, value: text}
 	})...)
@@ -158,7 +165,7 @@ func publishLimits(t *testing.T, p limitSite) {
 	for _, c := range cases {
 		if len(c.wantText) == 0 && !known[c.topic] {
 			known[c.topic] = true
-			subs = append(subs, harness.Subscribe(c.topic, seen.handle))
+			subs = append(subs, harness.Subscribe(cmp.Or(c.pattern, c.topic), seen.handle))
 		}
 	}
 	bus := harness.StartBus(t, p.store, nil, p.change, harness.WithSubscriptions(subs...), func(o *cap.Options) {

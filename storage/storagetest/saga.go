@@ -16,6 +16,7 @@ func sagaCases() []testCase {
 		return func(e *env) {
 			if s, ok := storage.As[storage.SagaStore](e.store); ok {
 				e.must(patiently(func() error { return s.MigrateSagas(e.op()) }), "create the saga table")
+				e.must(patiently(func() error { return e.useSagaTable(s) }), "write to the new saga table")
 				run(e, s)
 			}
 		}
@@ -26,6 +27,23 @@ func sagaCases() []testCase {
 		{"saga/duplicate", "A built-in storage reads the record that has made an insert a duplicate.", with(sagaDuplicate)},
 		{"saga/batches", "A built-in storage locks and updates several sagas as it does one.", with(sagaBatches)},
 	}
+}
+
+// useSagaTable commits a saga that no case reads. The first transaction may have a conflict, if its snapshot
+// is older than a table that another case has just created.
+func (e *env) useSagaTable(s storage.SagaStore) error {
+	ctx := e.op()
+	tx, err := e.store.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	first := e.saga("first")
+	first.Name += " first"
+	if _, err := s.InsertSaga(ctx, tx.Value(), first); err != nil {
+		return err
+	}
+	return tx.Commit()
 }
 
 func (e *env) saga(id string) storage.SagaRecord {
