@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -161,7 +162,9 @@ func publishLimits(t *testing.T, p limitSite) {
 	var seen seenOf
 	var subs []subscribe.Subscription
 	known := map[string]bool{}
-	cases := limitCases()
+	var site cap.Options
+	p.change(&site)
+	cases := slices.DeleteFunc(limitCases(), func(c limitCase) bool { return c.pattern != "" && !site.Transport.Traits().Wildcards })
 	for _, c := range cases {
 		if len(c.wantText) == 0 && !known[c.topic] {
 			known[c.topic] = true
