@@ -25,10 +25,13 @@ func TestStoragesAreAlike(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	steps := int64(50)
+	seed := int64(1799502048258461058) // it lists rows with and without a key that one call has inserted
 	if testenv.IsFull() {
 		steps = testenv.Sized(150, steps)
+		seed = time.Now().UnixNano()
 	}
-	seed, steps := harness.EnvInt(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), harness.EnvInt(t, "GOCAP_ALIKE_STEPS", steps)
+	seed = harness.EnvInt(t, "GOCAP_ALIKE_SEED", seed)
+	steps = harness.EnvInt(t, "GOCAP_ALIKE_STEPS", steps)
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)

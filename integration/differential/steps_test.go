@@ -201,10 +201,10 @@ func (w *twins) delivery(subscriber string) *storage.Record {
 	return r
 }
 
-// inOrder is that in which a database inserts the rows of one call.
+// inOrder is that in which a database inserts the rows of one call. Within a group, those without a key come first.
 func inOrder(recs []*storage.Record) {
 	slices.SortStableFunc(recs, func(a, b *storage.Record) int {
-		return cmp.Or(strings.Compare(a.Group, b.Group), strings.Compare(a.Subscriber, b.Subscriber), strings.Compare(a.Key, b.Key),
+		return cmp.Or(strings.Compare(a.Group, b.Group), strings.Compare(a.Key, b.Key), strings.Compare(a.Subscriber, b.Subscriber),
 			strings.Compare(a.Topic, b.Topic), strings.Compare(a.MessageID, b.MessageID))
 	})
 }
