@@ -2,6 +2,7 @@ package idempotency_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 
@@ -27,7 +28,7 @@ func (w withoutTenants) Once(ctx context.Context, key string, fn func(context.Co
 	return w.inner.Once(cap.ContextWithTenant(ctx, ""), key, func(context.Context) error { return fn(ctx) })
 }
 
-// A message without a tenant has the plain key, which counts for all tenants.
+// The messages without a tenant are a tenant of their own.
 func TestEachTenantHasKeysOfItsOwn(t *testing.T) {
 	t.Parallel()
 	for name, tracker := range map[string]idempotency.Tracker{
@@ -41,7 +42,7 @@ func TestEachTenantHasKeysOfItsOwn(t *testing.T) {
 				charges <- cap.TenantFromContext(ctx) + p.Order
 				return nil
 			}, byOrder(tracker)))
-			for _, m := range [][2]string{{"a", "7"}, {"b", "7"}, {"a", "7"}, {"b", "7"}, {"", "7"}, {"", "8"}, {"a", "8"}, {"a", "8"}} {
+			for _, m := range [][2]string{{"a", "7"}, {"b", "7"}, {"a", "7"}, {"b", "7"}, {"", "7"}, {"", "8"}, {"", "8"}, {"a", "8"}, {"a", "8"}} {
 				if err := bus.Publish(cap.ContextWithTenant(t.Context(), m[0]), cap.NoTx, "paid", payment{m[1]}); err != nil {
 					t.Fatal(err)
 				}
@@ -51,9 +52,44 @@ func TestEachTenantHasKeysOfItsOwn(t *testing.T) {
 			for len(charges) > 0 {
 				got = append(got, <-charges)
 			}
-			if want := []string{"a7", "b7", "8"}; !slices.Equal(got, want) {
+			if want := []string{"a7", "b7", "7", "8", "a8"}; !slices.Equal(got, want) {
 				t.Errorf("charged %q, want %q", got, want)
 			}
 		})
+	}
+}
+
+func TestKeysWithoutATenantCountForAllTenants(t *testing.T) {
+	t.Parallel()
+	tracker := memtracker.New(memtracker.Config{})
+	var effects []string
+	handle := func(ctx context.Context, p payment) error {
+		effect := func(what string) func(context.Context) error {
+			return func(context.Context) error {
+				effects = append(effects, what+" of "+cap.TenantFromContext(ctx))
+				return nil
+			}
+		}
+		return errors.Join(
+			tracker.Once(ctx, p.Order, effect(p.Order)),
+			tracker.Once(cap.ContextWithTenant(ctx, ""), "for all", effect("for all")),
+		)
+	}
+	publish := func(bus *cap.Bus, tenant, order string) {
+		if err := bus.Publish(cap.ContextWithTenant(t.Context(), tenant), cap.NoTx, "paid", payment{order}); err != nil {
+			t.Fatal(err)
+		}
+		captest.Drain(t, bus)
+	}
+	if err := tracker.MarkAsProcessed(t.Context(), "before TenantHeader"); err != nil {
+		t.Fatal(err)
+	}
+	bus := captest.NewWith(t, func(o *cap.Options) { o.TenantHeader = "tenant" }, subscribe.To("paid", handle))
+	for _, tenant := range []string{"", "a", "b"} {
+		publish(bus, tenant, "before TenantHeader")
+		publish(bus, tenant, "7")
+	}
+	if want := []string{"for all of ", "7 of ", "7 of a", "7 of b"}; !slices.Equal(effects, want) {
+		t.Errorf("the effects are %q, want %q", effects, want)
 	}
 }
