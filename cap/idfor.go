@@ -10,8 +10,8 @@ import (
 
 // IDFor derives a message id for [WithID] from text, such as an order's number or a request's
 // idempotency key. The same arguments give the same id in every process and every release, so a
-// second Publish returns [ErrDuplicate] while the outbox has the first message. After that,
-// subscribers drop the second message for as long as their inbox has the first. Where the first has
+// second Publish returns [ErrDuplicate] while the outbox has the first message; see [WithID]. After that,
+// other services drop the second message for as long as their inbox has the first. Where the first has
 // failed permanently, the second takes its place and runs.
 //
 // An id is unique in the whole outbox, whatever a message's topic or tenant is. So pass the topic on

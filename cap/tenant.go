@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/message/tenant"
 	"github.com/capbus/gocap/internal/message/wire"
+	"github.com/capbus/gocap/storage"
 )
 
 // ContextWithTenant returns a context whose messages and sagas belong to the named tenant. An empty
@@ -51,4 +52,28 @@ func (b *Bus) tenantAttr(encoded []byte) slog.Attr {
 	}
 	headers, _ := wire.DecodeHeaders(encoded) // damaged headers name no tenant
 	return tenant.Attr(headers[b.opts.TenantHeader])
+}
+
+// tenantHeaderOf returns storage.Record.TenantHeader for a message with an id of the application.
+func (b *Bus) tenantHeaderOf(m *Message) string {
+	if tenant.Header(b.opts.TenantHeader).In(m.Headers) == "" {
+		return ""
+	}
+	return b.opts.TenantHeader
+}
+
+// checkTenantsOfIDs refuses a call that has one id for two tenants, which a storage would take for a duplicate.
+func checkTenantsOfIDs(recs []*storage.Record, drafts []Message) error {
+	owners := map[storage.ID]string{}
+	for i, rec := range recs {
+		if rec.TenantHeader == "" {
+			continue
+		}
+		own := drafts[i].Headers[rec.TenantHeader]
+		if other, taken := owners[rec.ID]; taken && other != own {
+			return fmt.Errorf("message %d: %w", i, storage.ErrOtherTenant)
+		}
+		owners[rec.ID] = own
+	}
+	return nil
 }

@@ -99,7 +99,7 @@ func TestIDIsCommonToAllTenantsAndExcludesATimer(t *testing.T) {
 		return api.Publish(cap.ContextWithTenant(t.Context(), tenant), cap.NoTx, "job", "x", cap.WithID(cap.IDFor("job", parts...)))
 	}
 	harness.Must(t, errors.Join(publish("acme", "acme", "17"), publish("initech", "initech", "17"), publish("acme", "17")))
-	if err := publish("initech", "17"); !errors.Is(err, cap.ErrDuplicate) {
+	if err := publish("initech", "17"); !errors.Is(err, storage.ErrOtherTenant) {
 		t.Errorf("another tenant's job with the same id got %v", err)
 	}
 	err := api.Publish(t.Context(), cap.NoTx, "job", "x", cap.WithID(cap.IDFor("job", "18")), cap.WithTimer("t"))

@@ -64,7 +64,7 @@ func (t *table) newRow(rec *storage.Record, now time.Duration) *row {
 		ID: rec.ID, Version: rec.Version, Topic: rec.Topic, Owner: rec.Owner,
 		Headers: bytes.Clone(rec.Headers), Body: bytes.Clone(rec.Body),
 		Group: rec.Group, Subscriber: rec.Subscriber, MessageID: rec.MessageID,
-		Key: rec.Key, Tenant: rec.Tenant,
+		Key: rec.Key, Tenant: rec.Tenant, TenantHeader: rec.TenantHeader,
 		seq: t.seq, added: now, updated: now, open: true, due: now,
 	}
 }

@@ -3,11 +3,13 @@ package mongodb
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/givenid"
 )
 
 func (s *Store) append(ctx context.Context, w writer, recs []*storage.Record) error {
@@ -54,16 +56,19 @@ func (s *Store) checkGivenIDs(ctx context.Context, recs []*storage.Record) error
 	if len(given) == 0 {
 		return nil
 	}
-	found, err := find[message](ctx, s.outbox.Collection, bson.M{"_id": inIDs(given)}, byID().SetProjection(fields("_id")).SetLimit(1))
+	found, err := find[message](ctx, s.outbox.Collection, bson.M{"_id": inIDs(given)}, byID().SetProjection(fields("seq", "headers", "header_chunks")).SetLimit(1))
 	if err != nil || len(found) == 0 {
 		return err
 	}
+	if _, err := s.load(ctx, s.outbox, found[0]); err != nil {
+		return err
+	}
 	// A snapshot can include a commit that an election may still undo.
-	id := found[0].ID
 	if err := s.awaitMajority(ctx); err != nil {
 		return err
 	}
-	return fmt.Errorf("%s: %w", storage.ID(id), storage.ErrDuplicate)
+	rec := recs[slices.IndexFunc(recs, func(rec *storage.Record) bool { return rec.ID == storage.ID(found[0].ID) })]
+	return fmt.Errorf("%s: %w", rec.ID, givenid.Exists(rec, found[0].Headers))
 }
 
 // awaitMajority returns when a majority has all that the primary has committed. The server

@@ -23,6 +23,7 @@ func appendCases() []testCase {
 		{"append/duplicate-own", duplicate, appendDuplicateOwn},
 		{"append/duplicate-same-call", duplicate, appendDuplicateSameCall},
 		{"append/duplicate-after-rollback", duplicate, appendDuplicateAfterRollback},
+		{"append/other-tenant", "If the record and the row have different values in TenantHeader, and neither is empty, the error is ErrOtherTenant.", appendOtherTenant},
 		{"append/duplicate-concurrent", duplicate, appendDuplicateConcurrent},
 	}
 }
@@ -175,6 +176,38 @@ func appendDuplicateOwn(e *env) {
 	e.must(tx.Append(e.op(), after), "append after a duplicate")
 	e.must(tx.Commit(), "commit after a duplicate")
 	e.wantRows("after the commit", e.due(m, allOf("", "")), first, after)
+}
+
+func appendOtherTenant(e *env) {
+	m := e.join(storage.Outbox)
+	with := func(rec *storage.Record, headers string) *storage.Record {
+		rec.TenantHeader = "tenant"
+		rec.Headers = []byte(headers + "\n")
+		return given(rec)
+	}
+	for stored, want := range map[string]error{
+		`{"tenant":"acme"}`:                       storage.ErrDuplicate,
+		`{"a":"b","tenant":"acme"}`:               storage.ErrDuplicate,
+		`{"tenant":""}`:                           storage.ErrDuplicate,
+		`{"a":"b","former-tenant":"initech"}`:     storage.ErrDuplicate,
+		`{"tenant":"Acme"}`:                       storage.ErrOtherTenant,
+		`{"a":"b","tenant":"acme 2"}`:             storage.ErrOtherTenant,
+		`{"former-tenant":"acme","tenant":"\"a"}`: storage.ErrOtherTenant,
+	} {
+		committed, own, after := with(e.message(m), stored), with(e.message(m), stored), e.message(m)
+		e.publish(committed)
+		tx := e.begin()
+		e.must(tx.Append(e.op(), own), "append")
+		for _, first := range []*storage.Record{committed, own} {
+			err := tx.Append(e.op(), with(e.twin(first), `{"tenant":"acme"}`))
+			if !errors.Is(err, want) || errors.Is(err, storage.ErrDuplicate) && errors.Is(err, storage.ErrOtherTenant) {
+				e.Errorf("append for acme of an id with the headers %s: %v, want %v", stored, err, want)
+			}
+		}
+		e.must(tx.Append(e.op(), after), "append after the refusal")
+		e.must(tx.Commit(), "commit after the refusal")
+		e.wantSet("after the commit", e.due(m, byID(committed, own, after)), committed, own, after)
+	}
 }
 
 func appendDuplicateSameCall(e *env) {

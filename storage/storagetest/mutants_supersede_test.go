@@ -25,6 +25,7 @@ func supersedeMutants() []mutant {
 		}},
 		{"find rows in any state", "supersede/find", func(b *broken) { b.FindFailed = b.mem.FindReceived }},
 		{"purge without grace", "purge/grace", purgeWith(func(p *storage.Purge) { p.Grace = 0 })},
+		{"purge of needed ids", "purge/needed", purgeWith(func(p *storage.Purge) { p.Needed = nil })},
 		{"purge of every group", "purge/except", purgeWith(func(p *storage.Purge) { p.Except = nil })},
 	}
 }

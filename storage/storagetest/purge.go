@@ -1,6 +1,7 @@
 package storagetest
 
 import (
+	"context"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -15,6 +16,7 @@ func purgeCases() []testCase {
 		{"purge/box-and-version", why, purgeScope},
 		{"purge/grace", "Grace spares the rows that have expired more recently than this.", purgeGrace},
 		{"purge/except", "Except spares the inbox rows of these groups, and Within the rows that have expired longer ago than that.", purgeExcept},
+		{"purge/needed", "The rows with a given id that Needed returns are not deleted, and expire again after Extension.", purgeNeeded},
 		{"purge/century", why + "A row that stays until an operator acts expires after a century.", purgeCentury},
 	}
 }
@@ -191,5 +193,47 @@ func purgeCentury(e *env) {
 		if kept := r.ExpiresAt.Sub(r.AddedAt); r.State() != storage.StateFailed || r.Held() || (kept-century).Abs() > time.Hour {
 			e.Errorf("a row in %v is %v, and kept for %s", box, r.State(), kept)
 		}
+	}
+}
+
+func purgeNeeded(e *env) {
+	m := e.join(storage.Outbox)
+	recs := e.messages(5, m)
+	needed, unneeded, failed, plain, unexpired := recs[0], recs[1], recs[2], recs[3], recs[4]
+	for _, rec := range []*storage.Record{needed, unneeded, failed, unexpired} {
+		rec.Headers = append(rec.Headers, '\n')
+	}
+	e.publish(recs...)
+	soon := func(rec *storage.Record, kind storage.OutcomeKind) storage.Outcome {
+		return storage.Outcome{ID: rec.ID, Kind: kind, After: time.Millisecond}
+	}
+	e.mustSettle(m, soon(needed, storage.Succeed), soon(unneeded, storage.Succeed), soon(failed, storage.Fail), soon(plain, storage.Succeed), succeed(unexpired))
+
+	asked := map[storage.SentID]int{}
+	p := storage.Purge{Box: storage.Outbox, Version: e.version, Limit: 1, Extension: time.Hour}
+	p.Needed = func(ctx context.Context, expired []storage.SentID) (ids []storage.ID, _ error) {
+		for _, row := range expired {
+			asked[row]++
+			if row.ID == needed.ID {
+				ids = append(ids, row.ID)
+			}
+		}
+		return ids, e.store.Check(ctx)
+	}
+	deleted := 0
+	purge := func() {
+		n, err := e.store.Purge(e.op(), p)
+		e.must(err, "purge")
+		deleted += n
+	}
+	e.eventually("the other rows are purged", func() bool {
+		purge()
+		return deleted >= 3
+	})
+	purge()
+	purge()
+	e.wantSet("after the purge", e.all(e.store, storage.Filter{Box: storage.Outbox}), needed, unexpired)
+	if len(asked) != 2 || asked[storage.SentID{ID: needed.ID, Topic: needed.Topic}] != 1 || asked[storage.SentID{ID: unneeded.ID, Topic: unneeded.Topic}] == 0 {
+		e.Errorf("Needed was asked about %v, want %s once, and %s", asked, needed.ID, unneeded.ID)
 	}
 }

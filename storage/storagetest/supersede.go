@@ -17,7 +17,7 @@ func supersedeCases() []testCase {
 		{"supersede/only-failed", why + "The row must be terminal and not erased.", supersedeOnlyFailed},
 		{"supersede/callback", why + "The row may have a pending callback only if rec has one too.", supersedeCallback},
 		{"supersede/once", why + "Concurrent deliveries and operators leave one row.", supersedeOnce},
-		{"supersede/find", "FindFailed is FindReceived for the rows whose Status is Failed.", supersedeFind},
+		{"supersede/find", "FindFailed is FindReceived for the rows in StateFailed that are not erased.", supersedeFind},
 	}
 }
 
@@ -173,8 +173,10 @@ func supersedeOnce(e *env) {
 
 func supersedeFind(e *env) {
 	m := e.join(storage.Inbox)
-	recs := e.acceptedWithKeys(m, "failed", "held", "succeeded", "scheduled")
-	e.mustSettle(m, failure(recs[0]), hold(recs[1]), succeed(recs[2]))
+	recs := e.acceptedWithKeys(m, "failed", "held", "succeeded", "scheduled", "retrying", "erased")
+	retry := storage.Outcome{ID: recs[4].ID, Kind: storage.Retry, Attempt: 1, After: time.Hour}
+	e.mustSettle(m, failure(recs[0]), hold(recs[1]), succeed(recs[2]), retry, failure(recs[5]))
+	e.control(storage.Erase, storage.Inbox, recs[5])
 	var ids []string
 	for _, rec := range recs {
 		ids = append(ids, rec.MessageID)

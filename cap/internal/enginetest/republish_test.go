@@ -344,8 +344,12 @@ func TestNewPublicationTakesThePlaceOfAHeldMessage(t *testing.T) {
 		r := testrig.Running(t, cap.Options{Logger: log.Logger()}, subscribe.To("t", refusingBad(j), subscribe.Ordered(), subscribe.HoldOnFailure()))
 		requestAgain(t, r, "bad", cap.WithKey("k"))
 		testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "behind", cap.WithKey("k")))
-		requestAgain(t, r, "with another key", cap.WithKey("other"))
+		inject(r, requestAgain(t, r, "with another key", cap.WithKey("other")))
+		requestAgain(t, r, strings.Repeat("large", storage.MaxEditBytes/5), cap.WithKey("large"))
 		j.Is(t, "bad")
+		if kept := reusedIDs(r); len(kept) != 2 || string(kept[0].Body) != `"with another key"` {
+			t.Errorf("%d requests are kept as failed, want each of the two once", len(kept))
+		}
 		if !log.Has("level=ERROR", "a held message was published again", uniqueID()) {
 			t.Errorf("the log is:\n%s", log)
 		}
@@ -486,6 +490,9 @@ func TestNewPublicationLeavesTheFailedMessageOfAnotherTenant(t *testing.T) {
 		requestAgain(t, r, "of b", cap.WithHeader("tenant", "b"))
 		requestAgain(t, r, "of a", cap.WithHeader("tenant", "a"))
 		j.Is(t, "bad of a", "of a")
+		if kept := reusedIDs(r); len(kept) != 1 || string(kept[0].Body) != `"of b"` {
+			t.Errorf("kept as failed: %+v", kept)
+		}
 	})
 }
 

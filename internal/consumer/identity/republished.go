@@ -29,7 +29,7 @@ func publishedAt(rec *storage.Record) (time.Time, bool) {
 // Scopes returns where the inbox may have the message of a record, beginning with the record's own scope.
 type Scopes func(rec *storage.Record) []storage.InboxScope
 
-// WithFailedRows returns those records from a bus whose id has a row with a failed attempt. It makes
+// WithFailedRows returns those records from a bus whose id has a permanently failed or held row. It makes
 // one query for each scope, so that many duplicates cost little.
 func (r *Resolver) WithFailedRows(ctx context.Context, recs []*storage.Record, scopes Scopes) ([]*storage.Record, error) {
 	asked := map[storage.InboxScope]map[string][]*storage.Record{}

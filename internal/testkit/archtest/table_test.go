@@ -64,6 +64,7 @@ func table() []row {
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
 		{pkg: "storage/internal/control", ours: []string{"storage", lasterror}},
 		{pkg: "storage/internal/rowfilter", ours: helpers("storage")},
+		{pkg: "storage/internal/givenid", ours: helpers("storage")},
 		{pkg: "storage/internal/txend", ours: []string{"storage"}},
 		{pkg: "storage/internal/risk", ours: []string{"storage"}},
 		{pkg: "storage/internal/opener", ours: []string{"internal/bridge/hidden"}},
@@ -220,7 +221,8 @@ func adapter(pkg, suite string, mods ...string) row {
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend",
-			"storage/internal/tenantpoll", "storage/internal/gormctx", "storage/internal/perpool", "storage/internal/opener", "storage/internal/risk")
+			"storage/internal/tenantpoll", "storage/internal/gormctx", "storage/internal/perpool", "storage/internal/opener", "storage/internal/risk",
+			"storage/internal/givenid")
 	}
 	return r
 }

@@ -2,10 +2,10 @@ package dialect
 
 import "github.com/capbus/gocap/storage"
 
-// Failed is Received for the rows whose status is failed.
+// Failed is Received for the rows that have failed permanently or are held, and are not erased.
 func (o OperatorSQL) Failed(scope storage.InboxScope, messageIDs []string) Query {
 	q := o.Received(scope, messageIDs)
-	q.Text += ` AND ` + unindexed(`status = 3`)
+	q.Text += ` AND ` + unindexed(o.stateIs(storage.StateFailed)+` AND headers <> `+o.erasedContent())
 	return q
 }
 

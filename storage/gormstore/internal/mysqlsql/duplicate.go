@@ -113,3 +113,12 @@ func (d *mysql) LockPublished(ctx context.Context, tx storage.Execer, id storage
 	n, err := dialect.SQL("SELECT 1 INTO @gocap_found FROM "+d.Tables().Published+mysqlByID+" WHERE id = ? FOR SHARE", id[:]).Affected(ctx, tx)
 	return n > 0, err
 }
+
+// HasPublished does not lock the row, which would keep the dispatcher from recording its outcome.
+func (d *mysql) HasPublished(ctx context.Context, db storage.Execer, b dialect.Builder, where string) (bool, error) {
+	n, err := b.Query("SELECT 1 INTO @gocap_found FROM "+b.From(dialect.ByID)+" WHERE "+where+" LIMIT 1").Affected(ctx, db)
+	if err != nil && d.IsDenied(err) {
+		return false, dialect.ErrUnreadable
+	}
+	return n > 0, err
+}
