@@ -46,7 +46,7 @@ func TestHeadersOfAPublishedMessage(t *testing.T) {
 	}
 	delete(h, "cap-senttime")
 	want := map[string]string{
-		"cap-msg-id": id, "cap-msg-name": "shop.product.deleted", "cap-msg-type": "productDeleted",
+		"cap-msg-id": id, "cap-msg-name": "shop.product.deleted", "cap-msg-type": "productDeleted", "cap-msg-pkg": "1b3ax1q",
 		"cap-corr-id": id, "cap-corr-seq": "0", "tenant": "blue", "traceparent": "00-1-2-01",
 	}
 	if !maps.Equal(h, want) {

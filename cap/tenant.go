@@ -32,7 +32,7 @@ func (b *Bus) addTenant(ctx context.Context, msgs []Message) error {
 	if header == "" {
 		return tenant.ErrNoHeader
 	}
-	invalid := checkHeader(header, name)
+	invalid := checkSentHeader(header, name, b.hasBinaryHeaders())
 	for i := range msgs {
 		if _, given := msgs[i].Headers[header]; given {
 			continue

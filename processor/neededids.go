@@ -2,8 +2,6 @@ package processor
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"slices"
 	"time"
 
@@ -60,9 +58,6 @@ func (g *idGuard) protect(p *storage.Purge) (extended func() int) {
 
 func (g *idGuard) needed(ctx context.Context, expired []storage.SentID) ([]storage.ID, error) {
 	groups, err := g.definitions.Current(ctx)
-	if errors.Is(err, fs.ErrPermission) { // such a user only publishes
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}

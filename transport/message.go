@@ -6,7 +6,7 @@ import "maps"
 const (
 	HeaderID            = "cap-msg-id"
 	HeaderTopic         = "cap-msg-name"
-	HeaderType          = "cap-msg-type" // Go type name without package; information only
+	HeaderType          = "cap-msg-type" // Go type name without package
 	HeaderSentTime      = "cap-senttime" // RFC 3339, UTC
 	HeaderCorrelationID = "cap-corr-id"
 	HeaderCorrelation   = "cap-corr-seq"

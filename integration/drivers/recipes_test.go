@@ -182,7 +182,14 @@ func TestRecipeForPublishingFromSQL(t *testing.T) {
 		exec(t, s.db, strings.ReplaceAll(recipe(t, headings[d]), "order-7", ""))
 		s.wantRows(t, "cap_published WHERE ordering_key IS NULL", 1)
 		testwait.Receive(t, "the message with an empty key", got)
+		withoutNullIf := regexp.MustCompile(`NULLIF\((k|''), ''\)`).ReplaceAllString(strings.ReplaceAll(recipe(t, headings[d]), "order-7", ""), "$1")
+		if strings.Contains(withoutNullIf, "NULLIF") {
+			t.Fatalf("the statement still has NULLIF: %s", withoutNullIf)
+		}
+		exec(t, s.db, withoutNullIf)
+		testwait.Receive(t, "the message whose row has an empty key", got)
 		captest.Drain(t, bus)
-		s.wantRows(t, "cap_received", count+1)
+		s.wantRows(t, "cap_published WHERE ordering_key IS NULL", 2)
+		s.wantRows(t, "cap_received", count+2)
 	}, pgxDriver, goMySQL, mattn)
 }

@@ -85,7 +85,7 @@ func (t *Transport) Traits() transport.Traits {
 	a, b := t.sending.Traits(), t.other.Traits()
 	limit := func(x, y int) int { return min(cmp.Or(x, y), cmp.Or(y, x)) }
 	return transport.Traits{
-		Name: a.Name, Routing: a.Routing, PipelinesKeys: a.PipelinesKeys, LocalQueue: a.LocalQueue,
+		Name: a.Name, Routing: a.Routing, PipelinesKeys: a.PipelinesKeys, LocalQueue: a.LocalQueue, BinaryHeaders: a.BinaryHeaders,
 		Ordered: a.Ordered && b.Ordered, SingleActive: a.SingleActive && b.SingleActive,
 		Partitioned: a.Partitioned && (b.Partitioned || b.SingleActive) || b.Partitioned && a.SingleActive,
 		Wildcards:   a.Wildcards && b.Wildcards, Competing: a.Competing && b.Competing,

@@ -29,6 +29,11 @@ type Field struct {
 	Clashes  bool // JSON leaves it out, together with its equals of that name
 }
 
+// Required reports whether a handler cannot notice that a body lacks the field.
+func (f Field) Required() bool {
+	return !f.Omitted && !slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface}, f.Type.Kind())
+}
+
 // Fields returns the fields of a struct and of those embedded in it, shallowest first.
 func Fields(t reflect.Type) (fields []Field) {
 	structs := []reflect.Type{t}

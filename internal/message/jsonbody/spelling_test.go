@@ -32,7 +32,7 @@ type invoice struct {
 
 func TestSpelling(t *testing.T) {
 	t.Parallel()
-	spelling := jsonbody.SpellingOf(reflect.TypeFor[*invoice]())
+	spelling := jsonbody.SpellingOf(reflect.TypeFor[*invoice](), strings.ToLower)
 	for body, want := range map[string]string{
 		`{"id":1,"amount_cents":5}`:                        `json:"amount_cents"`,
 		"\uFEFF" + `{"amount-cents":5}`:                    `json:"amount-cents"`,
@@ -62,7 +62,7 @@ func TestSpelling(t *testing.T) {
 
 func FuzzSpelling(f *testing.F) {
 	f.Add([]byte(`{"id":1,"Parts":[{"amount_cents":5}],"ByShop":{"a":[{}]}}`))
-	spelling := jsonbody.SpellingOf(reflect.TypeFor[invoice]())
+	spelling := jsonbody.SpellingOf(reflect.TypeFor[invoice](), strings.ToLower)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var decoded invoice
 		if json.Unmarshal(body, &decoded) != nil {

@@ -4,9 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/capbus/gocap/codec/cloudevent"
@@ -80,39 +77,4 @@ func (s *shape) checkMassTransit(body []byte, warn func(string)) error {
 	case fitsEnvelope:
 	}
 	return nil
-}
-
-// minWrapped is the number of missing fields that show an unknown envelope. A single one, such as a name,
-// is often omitted from a body that also has it in a related object.
-const minWrapped = 2
-
-// checkWrapped refuses a body that has the missing required fields in a member that the struct ignores.
-// decoded is the struct that the body has filled.
-func (s *shape) checkWrapped(body []byte, decoded reflect.Value) error {
-	var lacked []string
-	for _, f := range s.taggable {
-		if decoded.FieldByIndex(f.Index).IsZero() {
-			lacked = append(lacked, f.Name)
-		}
-	}
-	if len(lacked) < minWrapped || bytes.Count(body, []byte("{")) == 1 { // most bodies need no second pass
-		return nil
-	}
-	members := jsonbody.Members(body)
-	if lacked = s.lackedBy(members, lacked); len(lacked) < minWrapped {
-		return nil
-	}
-	for _, name := range slices.Sorted(maps.Keys(members)) {
-		if !s.has(name) && len(s.lackedBy(jsonbody.Members(members[name]), lacked)) == 0 {
-			return fmt.Errorf("it has the fields %q only in its member %.100q; take a struct with a field for that member, "+
-				"or give those fields omitempty if they are optional", lacked, name)
-		}
-	}
-	return nil
-}
-
-// lackedBy returns those of the given fields that an object does not have.
-func (s *shape) lackedBy(object map[string]json.RawMessage, fields []string) []string {
-	found := s.matches(object)
-	return slices.DeleteFunc(slices.Clone(fields), func(name string) bool { return found[s.fold(name)] })
 }

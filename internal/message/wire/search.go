@@ -1,5 +1,9 @@
 package wire
 
+import (
+	"encoding/json"
+)
+
 // KeyHeader returns the bytes that encoded headers contain if they have this key.
 func KeyHeader(key string) []byte { return member("cap-key", key) }
 
@@ -22,6 +26,6 @@ func Value(value string) []byte { return member("", value)[len(`""`):] }
 
 // member cannot occur inside a value, where quotes are escaped.
 func member(name, value string) []byte {
-	object := EncodeHeaders(map[string]string{name: value})
+	object, _ := json.Marshal(map[string]string{name: value}) // it cannot fail, and equals EncodeHeaders without headerBinary
 	return object[1 : len(object)-1]
 }

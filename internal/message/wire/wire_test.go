@@ -45,7 +45,7 @@ func TestPlainHeadersAreAsTheStandardLibraryHasThem(t *testing.T) {
 		sameAsJSON(t, map[string]string{"a" + string(c) + "b": "v", "": ""})
 	}
 	sameAsJSON(t, many)
-	sameAsJSON(t, map[string]string{"k": "\xff"})
+	sameAsJSON(t, map[string]string{"\xff": "v"})
 	for _, text := range []string{
 		`{"a":"b"}`, ` { "a" : "b" , "c" : "d" } `, `{"a":"b","a":"c"}`, `{}`, `{ }`, `{"a":"b",}`, `{"a"}`, `{"a":"b"} x`, `{"a":"b"`, `{"a":1}`, `{`, `{"`,
 		`{"a":"b}`, `{"a":"\u0062"}`, "{\"a\":\"b\x7f\"}", `[{"a":"b"}]`, `{"a":"b"}{"c":"d"}`, `{,"a":"b"}`, `{"a" "b"}`,

@@ -127,3 +127,11 @@ func (k *KnownOwners) Learn(beats []Heartbeat, between []int64) (all bool) {
 	}
 	return all
 }
+
+// EmptyKeys selects the ids of up to MaxRows unfinished outbox rows whose ordering key is empty. The comparison
+// also finds an empty text, which SQLite sorts before all bytes.
+func (o OperatorSQL) EmptyKeys(version string) Query {
+	where, order := o.IndexScan(ByKey, Ranges{Versions: []string{version}, Lanes: []KeyedQueue{{Version: version}}})
+	where += ` AND ` + o.IndexedKey() + ` <= ` + o.Bytes("") + ` AND length(ordering_key) = 0`
+	return o.Query(o.FirstRows(`SELECT `+o.IDBytes()+` FROM `+o.From(ByKey)+` WHERE `+where+` ORDER BY `+order, MaxRows))
+}

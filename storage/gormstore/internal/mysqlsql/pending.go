@@ -3,6 +3,7 @@ package mysqlsql
 import (
 	"context"
 
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -45,9 +46,13 @@ func (d *mysql) pendingBetween(at dialect.Scope, known, gone []int64, g dialect.
 				append([]any{dialect.PendingBetween, []byte(at.Version)}, args...)...)
 		}
 	}
+	hasKey := " AND open_key > ''"
+	if at.Box == storage.Outbox { // the store removes an empty key
+		hasKey = " AND open_key >= ''"
+	}
 	for _, l := range g.Keys {
 		where, args := d.keyQueue(at.Box, at.Version, l.Group, l.Subscriber)
-		u.add("SELECT ?, 0, 0, 0, 0 FROM "+table+mysqlByKey+" WHERE "+where+" AND open_key > '' LIMIT 1", append([]any{dialect.PendingKey}, args...)...)
+		u.add("SELECT ?, 0, 0, 0, 0 FROM "+table+mysqlByKey+" WHERE "+where+hasKey+" LIMIT 1", append([]any{dialect.PendingKey}, args...)...)
 	}
 	for _, group := range g.Groups {
 		u.add("SELECT ?, 0, 0, 0, 0 FROM "+table+mysqlByKey+
