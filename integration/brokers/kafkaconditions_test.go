@@ -22,6 +22,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
@@ -113,7 +114,7 @@ func (k securedKafka) grant(user string, operation kadm.ACLOperation, resources 
 }
 
 func (k securedKafka) create(topic string, partitions int32) {
-	_, err := k.admin.CreateTopic(k.t.Context(), partitions, 1, nil, topic)
+	_, err := k.admin.CreateTopic(k.t.Context(), partitions, 1, kafkatopic.Flushed(), topic)
 	harness.Must(k.t, err)
 }
 
@@ -307,7 +308,7 @@ func TestKafkaMissingReplicas(t *testing.T) {
 	c := startKafkaCluster(t)
 	c.create("order.placed", []int32{3, 1}, map[string]string{"min.insync.replicas": "2"})
 	c.create("unclean", []int32{2, 1}, map[string]string{"min.insync.replicas": "1", "unclean.leader.election.enable": "true"})
-	c.create("single", []int32{1}, nil)
+	c.create("single", []int32{1}, map[string]string{"flush.messages": "1"})
 	var seen harness.Journal
 	bus := harness.Start(t, newBus(t, closing(t, kafka.New(c.cfg)), parcels("ordered", &seen)))
 	want := publishParcels(t, bus, "a", 20, 100, cap.WithKey("k"))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
@@ -143,7 +144,7 @@ func TestKafkaGroupSkipsNothingInANewTopicWithoutAnID(t *testing.T) {
 	_, err := s.admin.DeleteTopic(t.Context(), s.cfg.Prefix+"order.placed")
 	harness.Must(t, err)
 	testwait.Eventually(t, "the topic is created again", func() bool {
-		_, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, s.cfg.Prefix+"order.placed")
+		_, err := s.admin.CreateTopic(t.Context(), 1, 1, kafkatopic.Flushed(), s.cfg.Prefix+"order.placed")
 		return err == nil
 	})
 	var later []string

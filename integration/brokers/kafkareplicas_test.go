@@ -52,7 +52,7 @@ func TestKafkaTopicsOutlastABroker(t *testing.T) {
 		return closing(t, kafka.New(cfg))
 	}
 	send(t, open(kafka.Config{AllowLoss: true}), "lossy", "")
-	send(t, open(kafka.Config{}), "lossy", "")
+	wantKafkaStartError(t, open(kafka.Config{}), "lossy", "flush.messages=1")
 	c.wantReplication("lossy", "1 1 true")
 	send(t, open(kafka.Config{Replicas: 2}), "two", "")
 	c.wantReplication("two", "2 1 false")
@@ -101,7 +101,7 @@ func TestKafkaReplicationFitsTheCluster(t *testing.T) {
 		}, "3 map[]"},
 		"fixed replicas": {1, "1", func(t topic) *kerr.Error {
 			return map[bool]*kerr.Error{true: kerr.PolicyViolation}[t.ReplicationFactor != -1]
-		}, "-1 map[]"},
+		}, "-1 map[flush.messages:1]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
@@ -34,7 +35,7 @@ func TestKafkaGroupSkipsNoBackdatedRecordAfterATruncation(t *testing.T) {
 			s.cfg, s.admin = kafkaConfig(t)
 			s.cfg.Partitions = 1
 			topic := s.cfg.Prefix + "order.placed"
-			created, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, topic)
+			created, err := s.admin.CreateTopic(t.Context(), 1, 1, kafkatopic.Flushed(), topic)
 			harness.Must(t, err)
 			want := strings.Fields("a b c d e f g h i j")
 			produceAt(t, s.cfg, time.Now().Add(-2*time.Hour), want...)
@@ -90,7 +91,7 @@ func TestKafkaResumesByTimeWhenItsRecordedPositionIsTruncated(t *testing.T) {
 			t.Parallel()
 			cfg, admin := kafkaConfig(t)
 			topic := cfg.Prefix + "order.placed"
-			created, err := admin.CreateTopic(t.Context(), 1, 1, nil, topic)
+			created, err := admin.CreateTopic(t.Context(), 1, 1, kafkatopic.Flushed(), topic)
 			harness.Must(t, err)
 			produceAt(t, cfg, recorded.Add(-24*time.Hour), "read", "read too")
 			var want []string

@@ -12,6 +12,7 @@ import (
 const (
 	DeclaredTopics = "declared-topics" // the topics with which a queue was last declared, as a JSON array
 	QueuePositions = "queue-positions" // see transport.Source.Positions
+	SenderNotes    = "sender-note"     // see transport.SenderNote; Queue is its name, and it has no Destination
 )
 
 // QueueNote is a transport.Note about a group's queue on one broker.

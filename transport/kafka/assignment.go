@@ -150,7 +150,11 @@ func (m *member) lost(_ context.Context, _ *kgo.Client, partitions map[string][]
 	defer m.mu.Unlock()
 	for topic, indexes := range partitions {
 		for _, index := range indexes {
-			delete(m.assignments, partition{topic, index})
+			p := partition{topic, index}
+			if a := m.assignments[p]; a != nil {
+				m.watch.noteLeft(p, a.next)
+			}
+			delete(m.assignments, p)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 	risks := findings{}
 	for _, topic := range topics {
 		if isUnknownTopic(topic.err) {
-			t.topics.Delete(topic.name)
+			t.forgetTopic(topic.name)
 		}
 		if topic.err != nil || len(topic.partitions) == 0 {
 			continue
@@ -80,6 +80,7 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 		for _, p := range topic.partitions {
 			replicas = min(replicas, len(p.Replicas))
 		}
+		t.noteKeyPartitions(topic, risks)
 		if replicas == 1 {
 			risks.add("with replication factor 1, "+oneCopy, topic.name)
 		}

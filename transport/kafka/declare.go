@@ -18,7 +18,8 @@ import (
 // Declare implements transport.Declarer. It creates the missing topics. A new group starts at
 // the oldest record.
 //
-// It fails if the user has no permission at all on the group, or on a topic that the source
+// It refuses a named topic with one replica that is not flushed, unless Config.AllowLoss is set.
+// It also fails if the user has no permission at all on the group, or on a topic that the source
 // names. If only Read is missing, the bus can still publish and serve its other groups, so
 // Receive and Audit report that.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
@@ -29,6 +30,9 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, broker.Timeout/2)
 	defer cancel()
+	if err := watch.requireFlush(ctx, topics); err != nil {
+		return err
+	}
 	if err := t.checkSessionTimeout(ctx, src.Group); err != nil {
 		return classify(err)
 	}

@@ -61,7 +61,7 @@ func (t *Transport) unbind(ctx context.Context, group string, topics []string) e
 // writePatterns removes the patterns if value is nil.
 func (t *Transport) writePatterns(ctx context.Context, src transport.Source, value []byte) error {
 	name := t.patternsTopic()
-	t.topics.Delete(name) // it may have been deleted since it was last written
+	t.forgetTopic(name) // it may have been deleted since it was last written
 	records := make([]*outgoing, len(src.Topics))
 	for i, pattern := range src.Topics {
 		records[i] = &outgoing{topic: name, encode: func() *kgo.Record {

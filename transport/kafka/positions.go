@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
@@ -253,8 +254,12 @@ func (w *groupWatch) mergePositions(ctx context.Context, src transport.Source, t
 				continue
 			}
 			at.Seen = seen
-			if last := before.Commits[index]; last.Offset == at.Offset && last.Seen > 0 {
+			last := before.Commits[index]
+			if last.Offset == at.Offset && last.Seen > 0 {
 				at.Seen = last.Seen
+			}
+			if last.Offset > at.Offset && now.ID != noID { // without an id, it may be a position in an earlier topic
+				w.noteLeft(partition{name, index}, kgo.EpochOffset{Epoch: last.Epoch, Offset: last.Offset})
 			}
 			if listed && first.Offset >= 0 {
 				at.Oldest = &first

@@ -81,14 +81,18 @@ func (t *Transport) replications(ctx context.Context, name string) ([]replicatio
 		{safeReplicas, safeConfigs(safeReplicas, defaults.Configs)},
 		{safeReplicas, nil},
 		{safeReplicas - 1, safeConfigs(safeReplicas-1, defaults.Configs)},
+		{plain.replicas, safeConfigs(defaults.ReplicationFactor, defaults.Configs)},
 		plain,
 	}, nil
 }
 
-// safeConfigs returns what the defaults lack for a confirmed message to outlast a broker. With two
-// replicas, requiring both would stop all sends during each restart.
+// safeConfigs returns what the defaults lack for a confirmed message to outlast a broker, or a power failure of
+// the only one. With two replicas, requiring both would stop all sends during each restart.
 func safeConfigs(replicas int16, defaults map[string]kadm.Config) map[string]string {
 	configs := map[string]string{}
+	if replicas <= 1 { // a default that the user may not see is negative
+		configs[flushMessages] = "1"
+	}
 	if unclean := defaults[uncleanElection]; replicas > 1 && unclean.MaybeValue() != "false" {
 		configs[uncleanElection] = "false"
 	}

@@ -20,6 +20,7 @@ import (
 type outgoing struct {
 	topic  string             // the Kafka topic
 	encode func() *kgo.Record // anew for each attempt, because the client may still hold the last
+	keyed  bool               // it is a message whose key selects its partition
 	err    error
 
 	after   *outgoing // the previous message of its topic and key in the Send
@@ -56,6 +57,7 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 			continue
 		}
 		records[i].topic = name
+		records[i].keyed = t.key(m) != nil
 		records[i].encode = func() *kgo.Record { return t.encode(name, m) }
 		valid = append(valid, &records[i])
 	}
@@ -81,27 +83,6 @@ func (t *Transport) store(ctx context.Context, records []*outgoing) {
 	}
 }
 
-// withTopics returns the records whose topic exists or could be created.
-func (t *Transport) withTopics(ctx context.Context, records []*outgoing) []*outgoing {
-	var unknown []string
-	for i, r := range records {
-		if i > 0 && r.topic == records[i-1].topic {
-			continue
-		}
-		if _, ok := t.topics.Load(r.topic); !ok {
-			unknown = append(unknown, r.topic)
-		}
-	}
-	if len(unknown) == 0 {
-		return records
-	}
-	failed := t.ensureTopics(ctx, broker.Union(unknown, nil))
-	return slices.DeleteFunc(slices.Clone(records), func(r *outgoing) bool {
-		r.err = cmp.Or(failed[r.topic], r.err)
-		return failed[r.topic] != nil
-	})
-}
-
 // attempt produces records once, and returns those that may succeed in a moment.
 func (t *Transport) attempt(ctx context.Context, records []*outgoing, progress func()) (again []*outgoing) {
 	errs, changed := t.producer.produce(ctx, records, progress)
@@ -114,7 +95,7 @@ func (t *Transport) attempt(ctx context.Context, records []*outgoing, progress f
 		case isDenied(err):
 			err = fmt.Errorf("%w (grant Write)", err)
 		case isUnknownTopic(err):
-			t.topics.Delete(r.topic)
+			t.forgetTopic(r.topic)
 		}
 		if r.err == nil || errors.Is(r.err, errBehind) || !errors.Is(err, errUnconfirmed) { // otherwise the previous reason says more
 			r.err = fmt.Errorf("topic %s: %w", r.topic, err)

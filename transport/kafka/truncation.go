@@ -37,10 +37,10 @@ func (m *member) truncated(ctx context.Context, cut truncation) error {
 		offset, err = m.resumeOffset(ctx, cut)
 	}
 	if err != nil {
-		m.auditor.Lost(ctx, "Kafka truncated partition %d of topic %s, and has lost its latest records", cut.index, cut.topic)
+		m.auditor.Lost(ctx, truncatedLog, cut.index, cut.topic)
 		return fmt.Errorf("resume after a truncation: %w", err)
 	}
-	m.auditor.Lost(ctx, "Kafka truncated partition %d of topic %s, and has lost its latest records; the group continues at offset %d", cut.index, cut.topic, offset)
+	m.auditor.Lost(ctx, truncatedLog+"; the group continues at offset %d", cut.index, cut.topic, offset)
 	at := kgo.EpochOffset{Epoch: -1, Offset: offset}
 	m.mu.Lock()
 	if a := m.assignments[cut.partition]; a != nil && a.acked < a.delivered {

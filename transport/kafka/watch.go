@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
@@ -30,7 +31,8 @@ type groupWatch struct {
 	checked  time.Time
 	recorded []byte // the commits that recordPositions has last stored
 	topics   map[string]*topicState
-	symptoms map[symptom]time.Time // when each was first seen
+	symptoms map[symptom]time.Time         // when each was first seen
+	left     map[partition]kgo.EpochOffset // see noteLeft
 
 	// The topics that are not read: those of a wildcard that the permissions exclude, and the rest.
 	excluded, stalled findings
@@ -57,7 +59,7 @@ type symptom struct {
 
 // watch returns the watch of a source's group.
 func (t *Transport) watch(src transport.Source) *groupWatch {
-	w := &groupWatch{transport: t, group: src.Group, topics: map[string]*topicState{}}
+	w := &groupWatch{transport: t, group: src.Group, topics: map[string]*topicState{}, left: map[partition]kgo.EpochOffset{}}
 	w.mu.Lock()
 	if known, ok := t.watches.LoadOrStore(src.Group, w); ok {
 		w.mu.Unlock()
@@ -138,6 +140,7 @@ func (w *groupWatch) check(ctx context.Context, topics []topicInfo) error {
 	for _, loss := range w.compare(ctx, topics, s) {
 		t.auditor.Lost(ctx, "%s", loss)
 	}
+	w.checkLeft(ctx, topics)
 	if err := cmp.Or(startsErr, endsErr); err != nil && !isUnknownTopic(err) && !isDenied(err) {
 		return fmt.Errorf("list offsets: %w", err)
 	}
@@ -177,6 +180,7 @@ func (w *groupWatch) compare(ctx context.Context, topics []topicInfo, s survey) 
 			losses = append(losses, w.deletedTopic(name))
 		}
 		delete(w.topics, name)
+		w.forgetLeftLocked(name)
 	}
 	known := slices.Concat(w.excluded.sentences(), w.stalled.sentences())
 	for _, text := range slices.Concat(excluded.sentences(), stalled.sentences()) {
@@ -197,6 +201,7 @@ func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 	state := w.topics[topic.name]
 	if state != nil && state.id != topic.id {
 		losses = append(losses, w.deletedTopic(topic.name))
+		w.forgetLeftLocked(topic.name)
 		state = nil
 	}
 	if state == nil {

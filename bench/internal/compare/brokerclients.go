@@ -50,7 +50,7 @@ func openKafka(ctx context.Context, s *site) (b logBroker, _ error) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	b.gocap = kafka.New(kafka.Config{Brokers: cli.Kafka(), Prefix: prefix})
+	b.gocap = kafka.New(kafka.Config{Brokers: cli.Kafka(), Prefix: prefix, AllowLoss: true}) // all clients get the broker's defaults
 	b.watermillTopic = name
 	b.send = func(ctx context.Context, lines []line) func() error {
 		var result kgo.FirstErrPromise

@@ -18,12 +18,15 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
-// Create creates a topic with one replica. The addresses in brokers are separated by commas.
+// Flushed returns the settings without which the transport refuses a topic with one replica.
+func Flushed() map[string]*string { return map[string]*string{"flush.messages": new("1")} }
+
+// Create creates a flushed topic with one replica. The addresses in brokers are separated by commas.
 func Create(tb testing.TB, brokers, topic string, partitions int32) {
 	tb.Helper()
 	admin := connect(tb, brokers)
 	defer admin.Close()
-	_, err := admin.CreateTopic(tb.Context(), partitions, 1, nil, topic)
+	_, err := admin.CreateTopic(tb.Context(), partitions, 1, Flushed(), topic)
 	harness.Must(tb, err)
 	waitForLeaders(tb, admin, topic, int(partitions))
 }
@@ -36,6 +39,15 @@ func Grow(tb testing.TB, brokers, topic string, partitions int) {
 	grown, err := admin.UpdatePartitions(tb.Context(), partitions, topic)
 	harness.Must(tb, errors.Join(err, grown.Error()))
 	waitForLeaders(tb, admin, topic, partitions)
+}
+
+// Delete deletes a topic, without waiting for the broker.
+func Delete(tb testing.TB, brokers, topic string) {
+	tb.Helper()
+	admin := connect(tb, brokers)
+	defer admin.Close()
+	_, err := admin.DeleteTopic(tb.Context(), topic)
+	harness.Must(tb, err)
 }
 
 func connect(tb testing.TB, brokers string) *kadm.Client {
