@@ -38,6 +38,9 @@ type Message struct {
 	Topic   string            // header cap-msg-name
 	Headers map[string]string // including the two above
 	Body    []byte            // encoded by the codec
+	// Seq is set only for Send, and only with a key. It grows with each message of that key in the
+	// publisher's outbox, so a transport can restore an order that its broker has changed.
+	Seq int64
 }
 
 // Identity is what Options.MapForeign makes of a message. An empty field changes nothing.

@@ -272,6 +272,27 @@ func TestRabbitBacklogKeepsItsOrderIfOneInstanceStartsFirst(t *testing.T) {
 	s.wantNoneOvertaken(t)
 }
 
+// Each instance gets a share of the first keys, and returns it.
+func TestRabbitFirstKeysKeepTheirOrderOnCompetingReceivers(t *testing.T) {
+	t.Parallel()
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
+		open, consumers := existingQuorumQueue(t)
+		var s sequence
+		buses := startInstances(t, 3, newStore(), open, s.subscription())
+		testwait.Eventually(t, "all instances consume", func() bool { return consumers() == len(buses) })
+		outbox := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 4)
+		publisher := harness.StartBus(t, outbox, open(nil), func(o *cap.Options) { o.KeyRun = 50 })
+		s.publish(t, publisher, 200)
+		s.wantNoneOvertaken(t)
+		for _, bus := range buses {
+			if notes := harness.Health(t.Context(), t, bus).Notes; mentions(notes, "behind later ones") {
+				t.Errorf("the notes are %q", notes)
+			}
+		}
+	})
+}
+
 func TestRabbitGroupHoldsNoElectionBeforeItsFirstKey(t *testing.T) {
 	t.Parallel()
 	open, consumers := existingQuorumQueue(t)

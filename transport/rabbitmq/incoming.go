@@ -17,6 +17,7 @@ import (
 // incoming makes a message of a delivery, whoever sent it. The id may be empty.
 func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 	m := c.unmarshalled(d)
+	delete(m.Headers, headerSeq)
 	showRoutes(m.Headers)
 	showProperties(m.Headers, &d)
 	if m.Body == nil {

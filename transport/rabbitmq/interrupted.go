@@ -3,7 +3,6 @@ package rabbitmq
 import (
 	"context"
 	"fmt"
-	"math"
 	"strconv"
 	"time"
 
@@ -65,20 +64,20 @@ func (r *receiver) reportInterrupted(ctx context.Context, id string, count int) 
 // those that were returned earlier and still wait. In the order of sending, no message has been delivered
 // more often than the one before it.
 func (r *receiver) checkReturnOrder(ctx context.Context, d amqp091.Delivery, id string) {
-	if d.DeliveryTag == 1 {
-		r.lastReturns = math.MaxInt
-	}
 	if r.hasNoPlace(d) {
 		return
 	}
-	count := returns(d)
-	if count > r.lastReturns {
+	moved, sorted := r.missedSorting(d)
+	if !sorted {
+		moved = returns(d) > r.lastReturns
+		r.lastReturns = returns(d)
+	}
+	if moved {
 		r.t.cfg.Logger.WarnContext(ctx, "a quorum queue has redelivered messages behind later ones; check the data that they change",
 			"group", r.src.Group, "queue", r.queue, "msg_id", ids.Short(id))
 		r.t.shared.orderRisks.Store(fmt.Sprintf("queue %s has redelivered messages of ordered group %s behind later ones; "+
 			"the log names the first, so check the data that they change", r.queue, r.src.Group), nil)
 	}
-	r.lastReturns = count
 }
 
 // interruptedRisks names the queues in which a delivery limit could have

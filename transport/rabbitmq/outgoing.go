@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -61,10 +62,22 @@ func (c Config) outgoing(m *transport.Message, frameMax int) *outgoing {
 	o.pub = pub
 	o.exchange = to.Exchange
 	o.key = to.Key
-	if err := c.check(o, frameMax); err != nil {
+	if err := c.checkWithSeq(o, m.Seq, frameMax); err != nil {
 		o.answer(refused(err))
 	}
 	return o
+}
+
+// checkWithSeq adds headerSeq, unless the message fits only without it.
+func (c Config) checkWithSeq(o *outgoing, seq int64, frameMax int) error {
+	if seq > 0 && o.pub.Headers != nil {
+		o.pub.Headers[headerSeq] = strconv.FormatInt(seq, 10)
+		if c.check(o, frameMax) == nil {
+			return nil
+		}
+	}
+	delete(o.pub.Headers, headerSeq) // also one that the application has copied
+	return c.check(o, frameMax)
 }
 
 // publishing marshals a message.

@@ -93,6 +93,7 @@ type shared struct {
 	lastingQueues     sync.Map // set of the declared queues whose disappearance is a loss
 	missingQueues     sync.Map // set of the lasting queues that were not found, and are yet to be created again
 	lostConsumers     sync.Map // queue with a single active consumer to when its receiver lost the connection
+	probedQueues      sync.Map // set of the existing queues in which probeQueue has found nothing
 	watermillQueues   sync.Map // see noteWatermillQueues
 	orderRisks        sync.Map // set of sentences about ordered groups
 	auditor           broker.Auditor

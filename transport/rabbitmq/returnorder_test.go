@@ -7,7 +7,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -98,5 +102,69 @@ func TestShrinkingWindowKeepsTheOrder(t *testing.T) {
 	}
 	if !slices.IsSorted(sizes) {
 		t.Errorf("the bodies have arrived with the sizes %v", sizes)
+	}
+}
+
+// Two plain consumers take the messages in turn, and return their shares one after the other.
+func TestElectedReceiverSortsReturnedMessages(t *testing.T) {
+	t.Parallel()
+	const count = 40
+	for name, prefetch := range map[string]int{"all fit the window": 0, "the window is too small": count * 3 / 4} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := rabbitmq.Config{RefreshInterval: time.Second}
+			cfg.AMQP.Consume.Qos.PrefetchCount = prefetch
+			tr := open(t, cfg)
+			src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: count}
+			if prefetch == 0 {
+				src.Window = 4 // the receiver widens it
+			}
+			must(t, tr.Declare(t.Context(), src))
+			var competing []*consumer
+			for range 2 {
+				competing = append(competing, receive(t, tr, transport.Source{Group: src.Group, Topics: src.Topics, Window: count}))
+			}
+			awaitConsumers := func(n int) {
+				testwait.Eventually(t, "the queue has "+strconv.Itoa(n)+" consumers", func() (ok bool) {
+					client(t).on(func(ch *amqp091.Channel) error {
+						q, err := ch.QueueDeclarePassive(src.Group, true, false, false, false, nil)
+						ok = q.Consumers == n
+						return err
+					})
+					return ok
+				})
+			}
+			awaitConsumers(2)
+			for i := range count {
+				m := message("a", strconv.Itoa(i))
+				m.Headers[transport.HeaderKey] = strconv.Itoa(i % 3)
+				m.Seq = int64(i + 1)
+				stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+			}
+			testwait.Eventually(t, "all are delivered", func() bool { return len(competing[0].got)+len(competing[1].got) == count })
+			for i, c := range competing {
+				c.stop()
+				awaitConsumers(1 - i)
+			}
+
+			src.Ordered = true
+			src.Elect = func(ctx context.Context, _ string, receive func(context.Context) error) error { return receive(ctx) }
+			elected := receive(t, tr, src)
+			byKey := map[string][]int{}
+			for range count {
+				m := elected.nextAcked()
+				n, err := strconv.Atoi(string(m.Body))
+				must(t, err)
+				byKey[m.Headers[transport.HeaderKey]] = append(byKey[m.Headers[transport.HeaderKey]], n)
+				if seq, ok := m.Headers["cap-seq"]; ok {
+					t.Errorf("a handler would see cap-seq %s", seq)
+				}
+			}
+			inOrder := slices.IsSorted(byKey["0"]) && slices.IsSorted(byKey["1"]) && slices.IsSorted(byKey["2"])
+			risks := strings.Join(tr.Audit(t.Context()).Risks, "\n")
+			if inOrder != (prefetch == 0) || strings.Contains(risks, "behind later ones") == inOrder {
+				t.Errorf("the order is %v, and the risks are %q", byKey, risks)
+			}
+		})
 	}
 }
