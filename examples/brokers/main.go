@@ -2,7 +2,7 @@
 //
 //	go run ./examples/brokers -transport redis -address redis://localhost:6379
 //
-// Start that server with redis-server --appendonly yes --appendfsync always.
+// Start that server with redis-server --appendonly yes --appendfsync always. RocketMQ needs flushDiskType=SYNC_FLUSH.
 package main
 
 import (

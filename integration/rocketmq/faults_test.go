@@ -76,12 +76,15 @@ func TestOneOfTwoBrokersIsKilled(t *testing.T) {
 func TestLimitsAndRetentionOfASmallBroker(t *testing.T) {
 	t.Parallel()
 	node := rocketnode.Node{RocketMQ: testenv.StartRocketMQ(t, testenv.RocketMQOptions{
-		Settings: []string{"maxMessageSize=100000", "mappedFileSizeCommitLog=1048576", "cleanResourceInterval=500"},
+		Settings: []string{"maxMessageSize=100000", "mappedFileSizeCommitLog=1048576", "cleanResourceInterval=500", "flushDiskType=ASYNC_FLUSH"},
 		JVM:      []string{"-Drocketmq.serialize.type=ROCKETMQ"},
 	})}
 	cfg := newConfig(node)
+	wantRefusal(t, cfg, "set flushDiskType=SYNC_FLUSH") // also without a subscription
+	cfg.AllowLoss = true
 	bus, seen := harness.Listen(t, open(t, cfg), "order.placed")
 	harness.WantNote(t, bus, "flushDiskType")
+	wantNoAttention(t, bus)
 	large := strings.Repeat("x", 150_000)
 	if err := bus.Publish(t.Context(), cap.NoTx, "order.placed", large); err == nil || !strings.Contains(err.Error(), "maxMessageSize allows 100000") {
 		t.Errorf("Publish returned %v", err)

@@ -65,7 +65,7 @@ func TestStartNamesTheMistake(t *testing.T) {
 func TestDefaultSettingsAreListedWithoutAnAlert(t *testing.T) {
 	t.Parallel()
 	bus, _ := harness.Listen(t, open(t, newConfig(rocketnode.Shared(t))), "order.placed")
-	for _, setting := range []string{"flushDiskType=SYNC_FLUSH", "has no replica", "after 72 hours"} {
+	for _, setting := range []string{"has no replica", "after 72 hours"} {
 		harness.WantNote(t, bus, setting)
 	}
 	wantNoAttention(t, bus)

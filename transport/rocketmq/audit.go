@@ -3,6 +3,7 @@ package rocketmq
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -30,13 +31,13 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 			return nil, err
 		}
 		risks := t.inspectTopics(ctx)
-		settings, failure := t.inspectBrokers(ctx)
+		brokers, failure := t.inspectBrokers(ctx)
 		for _, g := range t.groups.Range {
 			found, err := t.inspectGroup(ctx, g.(*group))
 			risks = append(risks, found...)
 			failure = cmp.Or(failure, err)
 		}
-		return broker.Union(risks, t.auditor.Settings(settings...)), failure
+		return broker.Union(risks, t.auditor.Settings(brokers.risks...)), failure
 	})
 }
 
@@ -60,11 +61,18 @@ func (t *Transport) inspectTopics(ctx context.Context) (risks []string) {
 	return risks
 }
 
-// inspectBrokers returns the unsafe settings, and notes the brokers' size limit.
-func (t *Transport) inspectBrokers(ctx context.Context) (risks []string, _ error) {
+// brokerFindings are the results of inspectBrokers.
+type brokerFindings struct {
+	answered  int // brokers, including those that hide their settings
+	risks     []string
+	unflushed []string // the brokers for which losesInPowerFailure is true
+}
+
+// inspectBrokers reads the brokers' settings, and notes their size limit.
+func (t *Transport) inspectBrokers(ctx context.Context) (found brokerFindings, _ error) {
 	brokers, err := t.brokers(ctx)
 	if err != nil {
-		return nil, err
+		return found, err
 	}
 	var mu sync.Mutex
 	var limits []int64
@@ -72,8 +80,11 @@ func (t *Transport) inspectBrokers(ctx context.Context) (risks []string, _ error
 		settings, err := conn.Settings(ctx)
 		mu.Lock()
 		defer mu.Unlock()
+		if _, refused := errors.AsType[*remoting.Error](err); err == nil || refused {
+			found.answered++
+		}
 		if remoting.Is(err, remoting.NoPermission, remoting.NotSupported) {
-			risks = append(risks, "RocketMQ's settings cannot be read by this user or through a proxy; check flushDiskType, brokerRole and fileReservedTime yourself")
+			found.risks = append(found.risks, "RocketMQ's settings cannot be read by this user or through a proxy; check flushDiskType, brokerRole and fileReservedTime yourself")
 			return nil
 		} else if err != nil {
 			return err
@@ -81,13 +92,33 @@ func (t *Transport) inspectBrokers(ctx context.Context) (risks []string, _ error
 		if limit, err := strconv.ParseInt(settings["maxMessageSize"], 10, 32); err == nil && limit > 0 {
 			limits = append(limits, limit)
 		}
-		risks = append(risks, unsafeSettings(b, settings)...)
+		found.risks = append(found.risks, unsafeSettings(b, settings)...)
+		if losesInPowerFailure(b, settings) {
+			found.unflushed = append(found.unflushed, b.Name)
+		}
 		return nil
 	})
 	if len(limits) > 0 {
 		t.brokerLimit.Store(slices.Min(limits))
 	}
-	return risks, cmp.Or(errs...)
+	return found, cmp.Or(errs...)
+}
+
+// losesInPowerFailure reports whether a broker is known to confirm a message that is only in its own memory.
+func losesInPowerFailure(b remoting.Broker, settings map[string]string) bool {
+	// Any other broker that waits for a replica confirms nothing while that is down.
+	goesOnAlone := settings["enableDLegerCommitLog"] == "true" || settings["enableControllerMode"] == "true" || settings["enableAutoInSyncReplicas"] == "true"
+	replicated := waitsForReplica(settings) && (b.Replicas > 0 || !goesOnAlone)
+	return settings["flushDiskType"] == "ASYNC_FLUSH" && !replicated
+}
+
+func waitsForReplica(settings map[string]string) bool {
+	if settings["enableDLegerCommitLog"] == "true" {
+		return true
+	}
+	// RocketMQ 5 counts the master in inSyncReplicas, so with its default of 1, SYNC_MASTER waits for no replica.
+	byController := settings["allAckInSyncStateSet"] == "true" && settings["enableControllerMode"] == "true"
+	return settings["brokerRole"] == "SYNC_MASTER" && (settings["inSyncReplicas"] != "1" || byController)
 }
 
 func unsafeSettings(b remoting.Broker, settings map[string]string) (risks []string) {
@@ -95,11 +126,9 @@ func unsafeSettings(b remoting.Broker, settings map[string]string) (risks []stri
 	if settings["flushDiskType"] != "SYNC_FLUSH" {
 		add("confirms messages before they are on disk, so a power failure loses some; set flushDiskType=SYNC_FLUSH")
 	}
-	// RocketMQ 5 counts the master in inSyncReplicas, so with its default of 1, SYNC_MASTER waits for no replica.
-	waits := settings["brokerRole"] == "SYNC_MASTER" && (settings["inSyncReplicas"] != "1" || settings["allAckInSyncStateSet"] == "true" && settings["enableControllerMode"] == "true")
 	if b.Replicas == 0 {
 		add("has no replica, so the loss of its disk loses messages")
-	} else if !waits && settings["enableDLegerCommitLog"] != "true" {
+	} else if !waitsForReplica(settings) {
 		add("confirms messages before a replica has them; set brokerRole=SYNC_MASTER, and on RocketMQ 5 also inSyncReplicas=2")
 	}
 	if hours, err := strconv.Atoi(settings["fileReservedTime"]); err == nil && hours < safeRetentionHours {

@@ -26,5 +26,16 @@ func TestOnlyReplicationThatWaitsIsSafe(t *testing.T) {
 		if risks := unsafeSettings(remoting.Broker{Replicas: 1}, settings); (len(risks) == 0) != safe {
 			t.Errorf("%s has the risks %q", text, risks)
 		}
+		if losesInPowerFailure(remoting.Broker{}, settings) {
+			t.Errorf("%s is refused with SYNC_FLUSH", text)
+		}
+		settings["flushDiskType"] = "ASYNC_FLUSH"
+		if losesInPowerFailure(remoting.Broker{Replicas: 1}, settings) == safe {
+			t.Errorf("%s is misjudged with ASYNC_FLUSH", text)
+		}
+		stopsWithoutReplica := safe && !strings.Contains(text, "enable")
+		if losesInPowerFailure(remoting.Broker{}, settings) == stopsWithoutReplica {
+			t.Errorf("%s is misjudged with ASYNC_FLUSH while its replica is down", text)
+		}
 	}
 }

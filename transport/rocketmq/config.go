@@ -50,6 +50,9 @@ type Config struct {
 	// {"gocap": "broker-a:8;broker-b:8"}. By default the name servers keep that list. Set it behind
 	// a proxy, or if they have no persistent disks. All publishers of the topic must agree on it.
 	KeyQueues map[string]string
+	// AllowLoss accepts a broker that confirms a message before it is on a disk or on a replica,
+	// as RocketMQ does by default.
+	AllowLoss bool
 	// RefreshInterval is how often changed brokers and losses are detected. Defaults to 5 s.
 	RefreshInterval time.Duration
 	// MaxMessageBytes limits a message with its headers, and a received body after decompression.

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/internal/remoting"
 	"github.com/capbus/gocap/transport"
@@ -157,7 +158,8 @@ func (c *client) onEach(ctx context.Context, brokers []remoting.Broker, f func(*
 	return errs
 }
 
-// Verify implements transport.Verifier. It refuses a route to a topic that does not exist.
+// Verify implements transport.Verifier. It refuses a route to a topic that does not exist and, without
+// Config.AllowLoss, a broker that loses confirmed messages in a power failure.
 func (t *Transport) Verify(ctx context.Context) error {
 	if err := t.Check(ctx); err != nil {
 		return err
@@ -167,10 +169,31 @@ func (t *Transport) Verify(ctx context.Context) error {
 			return classify(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
-	defer cancel()
-	_, _ = t.inspectBrokers(ctx) // for their size limit; Audit tries again
-	return nil
+	return t.verifyBrokers(ctx)
+}
+
+// verifyBrokers also learns the brokers' size limit. It waits long only if none answers, as on a slow link.
+func (t *Transport) verifyBrokers(ctx context.Context) error {
+	inspect := func(limit time.Duration) (brokerFindings, error) {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return t.inspectBrokers(ctx)
+	}
+	found, err := inspect(broker.StopTimeout)
+	if found.answered == 0 {
+		found, err = inspect(broker.Timeout)
+	}
+	switch {
+	case t.cfg.AllowLoss:
+		return nil
+	case len(found.unflushed) > 0:
+		return fmt.Errorf("rocketmq: a power failure would lose messages that the brokers %q have confirmed; "+
+			"set flushDiskType=SYNC_FLUSH in their broker.conf and restart them, or give each a synchronous replica; "+
+			"to accept the loss, set rocketmq.Config.AllowLoss", slices.Sorted(slices.Values(found.unflushed)))
+	case found.answered == 0:
+		return classify(err)
+	}
+	return nil // one broker that is down must not stop the sends to the others
 }
 
 // Close closes the connections. Call it after the bus has stopped.

@@ -54,7 +54,7 @@ type RocketMQOptions struct {
 	Second     bool     // start a second name server
 	Settings   []string // of broker.conf
 	JVM        []string // further options for all servers
-	Production bool     // wait for the disk, and use Java's optimizing compiler
+	Production bool     // use Java's optimizing compiler
 }
 
 func rocketMQ() Kind {
@@ -106,9 +106,7 @@ func RunRocketMQ(ctx context.Context, dir string, o RocketMQOptions) (*RocketMQ,
 			"mappedFileSizeCommitLog=67108864", "maxHashSlotNum=100000", "maxIndexNum=400000", "timerWheelEnable=false",
 			"cleanFileForciblyEnable=false", "enableSingleTopicRegister=true",
 			"waitTimeMillsInSendQueue=10000", "osPageCacheBusyTimeOutMills=10000", // a busy test machine is no overload
-		}
-		if o.Production {
-			settings = append(settings, "flushDiskType=SYNC_FLUSH")
+			"flushDiskType=SYNC_FLUSH", "syncFlushTimeout=30000",
 		}
 		var broker *Server
 		broker, err = r.start(ctx, filepath.Join(dir, name), o.JVM, "broker.BrokerStartup", append(settings, o.Settings...))
