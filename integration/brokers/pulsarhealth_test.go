@@ -3,8 +3,11 @@
 package brokers
 
 import (
+	"bytes"
+	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -52,6 +55,47 @@ func TestPulsarNotesPoliciesThatDropMessages(t *testing.T) {
 	wantHealthy(t, consumer, publisher)
 }
 
+func TestPulsarRefusesPoliciesThatDropMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ policy, drops, keeps, want string }{
+		"TTL": {"messageTTL", "3600", "0", "a message TTL drops unread messages after 3600 s"},
+		"size": {
+			"backlogQuota", `{"limitSize":5000000,"policy":"consumer_backlog_eviction"}`, `{"limitSize":5000000,"policy":"producer_request_hold"}`,
+			"beyond 5000000 bytes",
+		},
+		"age": {
+			"backlogQuota?backlogQuotaType=message_age", `{"limitTime":7200,"policy":"consumer_backlog_eviction"}`,
+			`{"limitTime":7200,"policy":"producer_request_hold"}`, "after 7200 s",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newPulsarSpace(t)
+			s.set(c.policy, c.drops)
+			lossy := s.open(nil, pulsar.Config{AllowLoss: true, RefreshInterval: 5 * refresh})
+			consumer, seen := listen(t, lossy, "order.placed")
+			wantNote(t, consumer, c.want)
+			send(t, lossy, "order.placed", "allowed")
+
+			tr := s.open(nil, pulsar.Config{})
+			for _, topic := range []string{"order.placed", "new.topic"} {
+				err := newBus(t, tr, harness.Subscribe(topic, seen.Handle)).Start(t.Context())
+				if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "AllowLoss") {
+					t.Fatalf("Start with %s returned %v", topic, err)
+				}
+			}
+			sendKept := func() error { return tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "kept")})[0] }
+			if err := sendKept(); !errors.Is(err, transport.ErrBusy) || !strings.Contains(err.Error(), c.want) {
+				t.Fatalf("Send returned %v", err)
+			}
+			s.set(c.policy, c.keeps)
+			testwait.Eventually(t, "the message is sent", func() bool { return sendKept() == nil })
+			declare(t, tr, "g", "new.topic")
+			seen.WaitFor(t, []string{"allowed", "kept"})
+		})
+	}
+}
+
 func TestPulsarReportsLosses(t *testing.T) {
 	t.Parallel()
 	s := newPulsarSpace(t)
@@ -70,13 +114,39 @@ func TestPulsarReportsLosses(t *testing.T) {
 	s.onTopic(http.MethodDelete, "deleted/subscription/g.v1", "")
 	wantLoss(t, tr, "subscription g.v1 of topic deleted was deleted")
 
-	// The client takes this for a corrupt message, and acknowledges it.
+	// The client acknowledges a message whose checksum is wrong.
+	damaging := harness.PulsarProxy(t, s.Pulsar, func(ctx context.Context, kind, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, kind, addr)
+		return damagingConn{conn}, err
+	})
+	bus, _ := listen(t, s.open(nil, pulsar.Config{URL: "pulsar://" + damaging}), "damaged")
+	send(t, tr, "damaged", damageMark+damageMark) // a read may end within one
+	wantReason(t, bus, "that it could not decode")
+}
+
+const damageMark = "damage this text"
+
+// damagingConn changes each damageMark that it reads.
+type damagingConn struct{ net.Conn }
+
+func (c damagingConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	copy(p, bytes.ReplaceAll(p[:n], []byte(damageMark), []byte(strings.ToUpper(damageMark))))
+	return n, err
+}
+
+func TestPulsarDeliversAnEmptyMessage(t *testing.T) {
+	t.Parallel()
+	s := newPulsarSpace(t)
+	tr := s.open(nil, pulsar.Config{})
+	declare(t, tr, "g", "empty")
 	producer, err := s.client().CreateProducer(pulsargo.ProducerOptions{Topic: s.name + "/empty", DisableBatching: true})
 	harness.Must(t, err)
-	bus, _ := listen(t, tr, "empty")
 	_, err = producer.Send(t.Context(), &pulsargo.ProducerMessage{Payload: []byte{}})
 	harness.Must(t, err)
-	wantReason(t, bus, "that it could not decode")
+	bus, seen := listen(t, tr, "empty", subscribe.Codec(transport.Bytes))
+	seen.WaitFor(t, []string{""})
+	wantHealthy(t, bus)
 }
 
 func TestPulsarRecoversFromChangesAtTheBroker(t *testing.T) {

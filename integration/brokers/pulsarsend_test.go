@@ -85,7 +85,7 @@ func TestPulsarRequestsDoNotGrowWithPartitions(t *testing.T) {
 	}
 	tr := s.open(nil, cfg)
 	declare(t, tr, "g", "order.placed")
-	wantRequests("Declare", 2)
+	wantRequests("Declare", 3) // the last asks for the topic's policies
 	msgs := make([]*transport.Message, 320)
 	for i := range msgs {
 		msgs[i] = newMessage("order.placed", "")

@@ -34,6 +34,9 @@ type Config struct {
 	// WithoutAdmin does without AdminURL. A message whose topic has no subscription then counts
 	// as sent, and Pulsar discards it unless the topic has a retention policy.
 	WithoutAdmin bool
+	// AllowLoss accepts a topic with a message TTL, or with a backlog quota that evicts. Both drop
+	// the messages of a group that is stopped or slow.
+	AllowLoss bool
 	// Namespace is the tenant/namespace of all topics. It must exist. Defaults to "public/default".
 	Namespace string
 	// Topic, if set, is one Pulsar topic for all topics, which allows wildcards and keeps the order

@@ -17,16 +17,37 @@ import (
 type subscription struct{ topic, name string }
 
 // Declare implements transport.Declarer. It creates the missing subscriptions at the oldest
-// message that their topics still have.
+// message that their topics still have. It refuses a topic whose policies drop unread messages,
+// unless Config.AllowLoss is set.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	if err := t.checkSource(src); err != nil {
 		return err
 	}
 	err := t.declare(ctx, src, t.audit.beginDeclare(escape(src.Group), t.sourceTopics(src)))
+	if err == nil { // only an existing topic shows its policies
+		err = t.requireKeepingSource(ctx, src)
+	}
 	if err != nil {
 		t.audit.declareFailed()
 	}
 	return classify(err)
+}
+
+// VerifySource implements transport.SourceVerifier. It checks the policies of the topics that exist.
+func (t *Transport) VerifySource(ctx context.Context, src transport.Source) error {
+	if err := t.checkSource(src); err != nil {
+		return err
+	}
+	return classify(t.requireKeepingSource(ctx, src))
+}
+
+func (t *Transport) requireKeepingSource(ctx context.Context, src transport.Source) error {
+	for some := range slices.Chunk(t.sourceTopics(src), maxAdminRequests) {
+		if err := cmp.Or(concurrently(some, func(topic string) error { return t.requireKeeping(ctx, topic) })...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (t *Transport) checkSource(src transport.Source) error {

@@ -115,7 +115,7 @@ func classify(err error) error {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
 		return err
 	}
-	if errors.Is(err, errNotPulsar) {
+	if errors.Is(err, errNotPulsar) || errors.Is(err, errDropsUnread) {
 		return err
 	}
 	return broker.Unavailable(err)

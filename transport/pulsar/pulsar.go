@@ -37,6 +37,7 @@ type shared struct {
 	producers *producers
 	audit     *audit
 	routes    sync.Map // name of a Pulsar topic to its *route
+	keeping   sync.Map // set of the Pulsar topics that have passed requireKeeping
 	// messageSizes maps a group to an *atomic.Int64, with the size of a message that its prefetch allows for.
 	messageSizes sync.Map
 

@@ -92,6 +92,9 @@ func (t *Transport) sendTo(ctx context.Context, name string, msgs []*transport.M
 	if err == nil && (r == nil || slices.ContainsFunc(indexes, func(i int) bool { return !r.accepts(msgs[i].Topic, optional) })) {
 		r, err = t.findRoute(ctx, name, optional)
 	}
+	if err == nil && len(r.patterns) > 0 {
+		err = t.requireKeeping(ctx, name)
+	}
 	if err != nil {
 		err = t.sendError(ctx, err)
 		for _, i := range indexes {
@@ -225,6 +228,9 @@ func (t *Transport) producerCheck(name string, r *route, optional map[string]boo
 func (s *shared) sendError(ctx context.Context, err error) error {
 	if isThrottled(err) {
 		return broker.Throttled(err)
+	}
+	if errors.Is(err, errDropsUnread) {
+		return broker.Busy(err)
 	}
 	status := httpStatus(err)
 	if serverCode(err) != "" || status >= http.StatusBadRequest || errors.Is(err, errUnconfirmed) || errors.Is(err, errUnsubscribed) {
