@@ -116,8 +116,8 @@ func TestRestartStaysWithinListingQuota(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		rate := float64(v.Requests(listing)-before-atStart) / 120
 		t.Logf("the first message took %s, the starts made %d listings, and the checks %.1f per second", first, atStart, rate)
-		if first > time.Second || atStart > 0 || rate > 20*10/30.0 {
-			t.Error("want a second, none, and 10 per instance in 30 s")
+		if first > time.Second || atStart > 30+20 || rate > 20*10/30.0 {
+			t.Error("want a second, the quota and one refusal per instance, and 10 per instance in 30 s")
 		}
 		v.Unsubscribe("t7.fifo", "g-v1.fifo")
 		time.Sleep(time.Second)
@@ -186,11 +186,35 @@ func TestAssumedSubscriptionIsRestoredBeforeSend(t *testing.T) {
 		v.deploy("g.v1", "a")
 		v.Unsubscribe("a.fifo", "g-v1.fifo")
 		var seen harness.Journal
+		v.Limit(listing, 0)
 		bus := harness.Start(t, v.bus(&seen, "a"))
+		v.Limit(listing, 30)
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "a", "m"))
 		time.Sleep(time.Second)
 		seen.Exactly(t, []string{"m"})
 		harness.WantReason(t, bus, "before this instance started")
+	})
+}
+
+// The publisher is another service, and the other group's queue lets its messages count as sent.
+func TestStartRestoresSubscriptionsThatOnlyTheTagsHave(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, v *virtual) {
+		t.Helper()
+		topics := numbered(20)
+		v.deploy("other", topics...)
+		v.deploy("g.v1", topics...)
+		for _, topic := range topics {
+			v.Unsubscribe(topic+".fifo", "g-v1.fifo")
+		}
+		var seen harness.Journal
+		harness.Start(t, v.bus(&seen, topics...))
+		publisher := v.open()
+		for _, topic := range topics {
+			harness.Must(t, send(t, publisher, topic, topic))
+		}
+		time.Sleep(time.Minute)
+		seen.Exactly(t, topics)
 	})
 }
 

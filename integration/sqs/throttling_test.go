@@ -99,6 +99,7 @@ func TestMessageOutlastsDeletionDuringThrottledCheck(t *testing.T) {
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "a", "during"))
 		time.Sleep(10 * time.Second)
 		v.Limit(check, 30)
+		time.Sleep(time.Minute) // a subscription that is restored before the sender's check would get a copy too
 		seen := v.receive(v.open(), "g", "a")
 		time.Sleep(10 * time.Minute)
 		seen.Exactly(t, []string{"before", "during"})
@@ -134,6 +135,9 @@ func TestRecordedSubscriptionFoundMissingIsNotAssumed(t *testing.T) {
 			return nil
 		})
 		tr := v.open()
+		v.Limit(listing, 0)
+		harness.Must(t, tr.Declare(t.Context(), transport.Source{Group: "g", Topics: []string{"a"}}))
+		v.Limit(listing, 30)
 		v.receive(tr, "g", "a")
 		time.Sleep(10 * time.Second)
 		v.Limit(listing, 0)
@@ -197,6 +201,7 @@ func TestLargeGroupGetsItsShareOfTheChecks(t *testing.T) {
 			v.deploy(topic, topic)
 			v.receive(tr, topic, topic)
 		}
+		time.Sleep(30 * time.Second) // the listings of the start expire
 		for _, topic := range topics[5:] {
 			v.Unsubscribe(topic+".fifo", "large.fifo")
 		}

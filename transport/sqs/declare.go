@@ -117,7 +117,7 @@ func (q *queue) locked(ctx context.Context, f func() error) error {
 	}
 }
 
-// declare creates what a queue lacks. Subscriptions that are known are left to the background checks.
+// declare creates what a queue lacks. Subscriptions that it has checked are left to the background checks.
 func (t *Transport) declare(ctx context.Context, q *queue, patterns []string) error {
 	if q.url.Load() != nil && q.hasDeclared(patterns) {
 		return nil
@@ -152,7 +152,11 @@ func (t *Transport) setUp(ctx context.Context, q *queue, patterns []string) erro
 		}
 	}
 	if exists {
-		topics = slices.DeleteFunc(topics, q.assume)
+		topics = slices.DeleteFunc(topics, func(topic string) bool { _, declared := q.due[topic]; return declared })
+		var err error
+		if topics, err = t.checkRecorded(ctx, q, topics); err != nil {
+			return err
+		}
 	}
 	var options []func(*sns.Options)
 	if t.cfg.Existing {
@@ -190,15 +194,34 @@ func (t *Transport) setUp(ctx context.Context, q *queue, patterns []string) erro
 	return nil // the background checks record them
 }
 
-// assume reports whether a subscription is known. One that only the tags record becomes due for a check.
-func (q *queue) assume(topic string) bool {
-	_, known := q.due[topic]
-	if !known && q.wasSubscribed(topic) {
-		q.due[topic] = overdue()
-		known = true
-		q.known.Store(topic, recorded)
+// checkRecorded restores the subscriptions that the queue's tags record and SNS does not list, and returns the
+// other topics. Once SNS throttles, it trusts the tags until the background checks get to them. Otherwise the
+// restart of a large service would wait for the account's quota.
+func (t *Transport) checkRecorded(ctx context.Context, q *queue, topics []string) (others []string, _ error) {
+	trusting := false
+	for _, topic := range topics {
+		if !q.wasSubscribed(topic) {
+			others = append(others, topic)
+			continue
+		}
+		if !trusting {
+			s, err := t.findSubscription(ctx, q, topic, retryExceptThrottling)
+			trusting = kindOf(err) == throttled
+			if err == nil && s == nil {
+				err = t.restore(ctx, q, topic)
+			}
+			if err != nil && !trusting {
+				return nil, err
+			}
+		}
+		if trusting {
+			q.due[topic] = overdue()
+			q.known.Store(topic, recorded)
+		} else {
+			t.sawSubscription(q, topic)
+		}
 	}
-	return known
+	return others, nil
 }
 
 func (t *Transport) sawSubscription(q *queue, topic string) {

@@ -62,7 +62,7 @@ func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []st
 	return nil
 }
 
-// recordSubscriptions lets later instances start without listing the subscriptions, and tell a deleted
+// recordSubscriptions lets later instances start while SNS throttles listings, and tell a deleted
 // subscription or policy from a new one. Changes take time to show in AWS, so it records only what
 // has been read back. It waits until that is all, because each call uses up a tag.
 func (t *Transport) recordSubscriptions(ctx context.Context, q *queue) error {
