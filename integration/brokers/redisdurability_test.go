@@ -38,10 +38,11 @@ func TestRedisStartRefusesServerThatLosesMessages(t *testing.T) {
 		"flushing each second":    {"appendfsync everysec", "`redis-server --appendfsync always`"},
 		"not flushing in rewrite": {"no-appendfsync-on-rewrite yes", "--no-appendfsync-on-rewrite no"},
 		"evicting":                {evictingRedis, "--maxmemory-policy noeviction"},
-		"evicting without CONFIG": {evictingRedis + hiddenConfig, "--maxmemory-policy noeviction"},
+		"evicting without CONFIG": {evictingRedis + hiddenConfig, "without CONFIG GET"},
 		"no memory limit":         {"maxmemory-policy allkeys-lru", "--maxmemory-policy noeviction"},
 		"stock without CONFIG":    {hostedRedis, "Config.AllowLoss"},
-		"without CONFIG":          {hiddenConfig, ""},
+		"without CONFIG":          {hiddenConfig, "without CONFIG GET"},
+		"hiding a slow flush":     {"appendfsync everysec" + hiddenConfig, "without CONFIG GET"},
 		"without INFO":            {`rename-command INFO ""`, "without INFO"},
 		"without WAIT":            {`rename-command WAIT ""`, ""},
 		"volatile policy":         {"maxmemory 1gb\nmaxmemory-policy volatile-lru", ""},
@@ -84,7 +85,7 @@ func TestRedisIsAcceptedAfterTheCommandOfItsRefusal(t *testing.T) {
 // Upstash's policy also evicts keys that do not expire.
 func TestRedisRefusesAnUnknownEvictionPolicy(t *testing.T) {
 	t.Parallel()
-	addr := runRedis(t, "port", "maxmemory-policy volatile-random"+hiddenConfig)
+	addr := runRedis(t, "port", "maxmemory-policy volatile-random")
 	dial := func(_ context.Context, kind, addr string) (net.Conn, error) {
 		// A reply must keep its length, so the name of the next field gives way.
 		return rewriter{":volatile-random\r\nallo", ":optimistic-volatile\r\n"}.Dial(kind, addr)
@@ -165,19 +166,6 @@ func TestRedisKillDuringSendsLosesNoConfirmedMessage(t *testing.T) {
 	harness.Must(t, server.Start(t.Context()))
 	_, seen := listen(t, closing(t, redis.New(redis.Config{URL: server.DSN})), "order.placed")
 	seen.WaitFor(t, confirmed.Entries())
-}
-
-// A server reports that it has no append-only file while it reads that file.
-func TestRedisIsNotRefusedWhileLoading(t *testing.T) {
-	t.Parallel()
-	addr := runRedis(t, "port", hostedRedis)
-	dial := func(_ context.Context, kind, addr string) (net.Conn, error) {
-		return rewriter{"\nloading:0", "\nloading:1"}.Dial(kind, addr)
-	}
-	tr := closing(t, redis.New(redis.Config{Options: &goredis.UniversalOptions{Addrs: []string{addr}, Dialer: dial}}))
-	if err := tr.Verify(t.Context()); !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("Verify returned %v", err)
-	}
 }
 
 // The replica misses the last writes of its primary, and has no replica of its own afterwards.
@@ -272,8 +260,10 @@ func TestRedisWaitsWhileAReplicaIsConnected(t *testing.T) {
 
 	harness.Must(t, replica.Kill())
 	link.Open()
-	testwait.Eventually(t, "the transport recovers without the replica", func() bool { return tr.Check(t.Context()) == nil })
-	harness.Must(t, redisSend(t, tr, "alone again"))
+	waitRedisAlone(t, addr)
+	redisReplica(t, addr, 1)
+	testwait.Eventually(t, "the transport recovers", func() bool { return tr.Check(t.Context()) == nil })
+	harness.Must(t, redisSend(t, tr, "replicated"))
 }
 
 func TestRedisClusterWaitsForItsReplica(t *testing.T) {
@@ -345,24 +335,83 @@ func TestRedisSenderNeedsConfigGet(t *testing.T) {
 	seen.WaitFor(t, want)
 	seen.Exactly(t, want)
 
-	// A server without the command is a hosted one, whatever the user may run.
-	hosted := runRedis(t, "port", "user narrow on >"+secret+" ~order.* ~gocap:topics +xadd +sadd +info"+hiddenConfig)
-	harness.Must(t, closing(t, redis.New(redis.Config{URL: "redis://narrow:" + secret + "@" + hosted})).Verify(t.Context()))
+	hosted := runRedis(t, "port", hostedRedis)
+	wantRefusal(t, redisAs(t, hosted, "~order.* ~gocap:topics +xadd +sadd +info +wait", redis.Config{Replicas: 1}), "without CONFIG GET")
+	harness.Must(t, closing(t, redisAs(t, hosted, redisConsumerACL+" +info", redis.Config{})).Verify(t.Context()))
 }
 
-// Hosted servers have no append-only file, and no replica for a while after a failover.
+func waitRedisAlone(t *testing.T, addr string) {
+	t.Helper()
+	client := redisClient(t, "redis://"+addr)
+	testwait.Eventually(t, "the replica has left", func() bool { return client.InfoMap(t.Context()).Item("Replication", "connected_slaves") == "0" })
+}
+
 func TestRedisServiceStartsWhileTheReplicaIsGone(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	addr := runRedis(t, "port", hostedRedis)
-	client := redisClient(t, "redis://"+addr)
+	addr := runRedis(t, "port", "")
 	harness.Must(t, redisReplica(t, addr, 1).Kill())
-	testwait.Eventually(t, "the replica has left", func() bool { return client.InfoMap(t.Context()).Item("Replication", "connected_slaves") == "0" })
+	waitRedisAlone(t, addr)
 	bus, seen := listen(t, closing(t, redis.New(redis.Config{URL: "redis://" + addr, RefreshInterval: refresh})), "order.placed")
 	want := harness.PublishRange(t, bus, "order.placed", 0, 3)
 	wantReason(t, bus, "lost its replica")
 	redisReplica(t, addr, 1)
 	seen.WaitFor(t, want)
+}
+
+func TestRedisWaitsForALostReplicaUntilItIsGivenUp(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", "repl-diskless-sync-delay 0")
+	url := "redis://" + addr
+	client := redisClient(t, url)
+	open := func() adapter {
+		return closing(t, redis.New(redis.Config{URL: url, RefreshInterval: refresh}))
+	}
+	idle := open()
+	harness.Must(t, redisSend(t, idle, "before the replica"))
+	replica := redisReplica(t, addr, 1)
+	busy := open()
+	send(t, busy, "order.placed", "replicated")
+	harness.Must(t, replica.Kill())
+	waitRedisAlone(t, addr)
+	time.Sleep(refresh) // the counts of the replicas expire
+	stored := client.XLen(t.Context(), "order.placed").Val()
+
+	// Each refusal takes a WAIT of several seconds, so the last ones come long after the replica has left.
+	wantWait := func(name string, tr adapter) error {
+		err := redisSend(t, tr, name)
+		if !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "lost its replica") {
+			t.Fatalf("Send of the %s transport returned %v", name, err)
+		}
+		return err
+	}
+	refusal := wantWait("busy", busy)
+	_ = wantWait("idle", idle)
+	_ = wantWait("new", open())
+	harness.Must(t, client.ConfigResetStat(t.Context()).Err())
+	_ = wantWait("newest", open())
+	_ = wantWait("busy", busy)
+	if n := client.XLen(t.Context(), "order.placed").Val(); n != stored {
+		t.Errorf("%d copies are stored", n-stored)
+	}
+
+	commands := regexp.MustCompile("`redis-cli (.*?)`").FindAllStringSubmatch(refusal.Error(), -1)
+	run(t, "", "redis-cli", append([]string{"-u", url}, strings.Fields(commands[0][1])...)...)
+	testwait.Eventually(t, "sends continue", func() bool { return redisSend(t, busy, "alone") == nil })
+	harness.Must(t, client.ConfigSet(t.Context(), "repl-backlog-ttl", "3600").Err())
+	run(t, "", "redis-cli", append([]string{"-u", url}, strings.Fields(commands[1][1])...)...)
+	run(t, "", "redis-cli", "-u", url, "--rdb", filepath.Join(t.TempDir(), "backup.rdb"))
+	for _, tr := range []adapter{busy, idle, open()} {
+		harness.Must(t, redisSend(t, tr, "after a backup"))
+	}
+}
+
+func TestRedisPromotedReplicaTakesMessagesAtOnce(t *testing.T) {
+	t.Parallel()
+	replica := redisReplica(t, runRedis(t, "port", "repl-diskless-sync-delay 0"), 1)
+	harness.Must(t, redisClient(t, replica.DSN).Do(t.Context(), "replicaof", "no", "one").Err())
+	harness.Must(t, redisSend(t, closing(t, redis.New(redis.Config{URL: replica.DSN})), "at the first attempt"))
 }
 
 func TestRedisShardsAreCheckedOneByOne(t *testing.T) {

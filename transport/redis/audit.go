@@ -3,7 +3,6 @@ package redis
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,17 +51,10 @@ func (t *Transport) unsafeSettings(ctx context.Context) (risks []string, _ error
 		return risks, err
 	}
 	shown, err := readSettings(ctx, node, info)
-	if errors.Is(err, errNoConfig) {
-		err = nil
-	}
 	for _, r := range shown.unmet() {
 		risks = append(risks, fmt.Sprintf("Redis can lose confirmed messages with %s %s; set it to %s", r.name, shown[r.name], r.safe[0]))
 	}
-	switch {
-	case err != nil:
-	case shown[appendOnly] == "" && info["aof_enabled"] == "0":
-		risks = append(risks, "Redis loses messages in a crash because appendonly is off; turn it on")
-	case shown[appendFsync] == "":
+	if err == nil && shown[appendFsync] == "" {
 		risks = append(risks, "Redis denies CONFIG GET, so it is unknown whether appendfsync is always")
 	}
 	return risks, err

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,14 +20,9 @@ const (
 )
 
 var (
-	errLoading     = errors.New("the server is loading its data")
-	errReplicaGone = errors.New("the server has lost its replica, and would lose messages in a crash; " +
-		"connect a replica, set appendonly yes and appendfsync always, " + acceptLoss)
 	errNoInfo   = setupError(needsInfo)
 	errNoConfig = setupError("without CONFIG GET, a sender cannot see whether the server has appendonly yes and appendfsync always; " +
-		"grant +config|get, " + acceptLoss + ", and then Config.Replicas to still wait for a replica")
-	errVolatile = setupError("the server loses messages in a crash, because it has neither an append-only file nor a replica; " +
-		"set appendonly yes and appendfsync always, add a replica, " + acceptLoss)
+		"enable CONFIG and grant +config|get, " + acceptLoss + ", and then Config.Replicas to still wait for a replica")
 )
 
 // A requirement lists the values of a setting with which Redis keeps what it has confirmed.
@@ -53,7 +47,6 @@ func requirements() []requirement {
 type settings map[string]string
 
 // readSettings returns the settings of the requirements. info describes the same node.
-// If the server has CONFIG but the user may not run it, the error is errNoConfig.
 func readSettings(ctx context.Context, node *goredis.Client, info serverInfo) (settings, error) {
 	shown := settings{evictionPolicy: info["maxmemory_policy"]}
 	for _, r := range requirements() {
@@ -61,9 +54,6 @@ func readSettings(ctx context.Context, node *goredis.Client, info serverInfo) (s
 			continue
 		}
 		values, err := node.ConfigGet(ctx, r.name).Result()
-		if hasCode(err, "NOPERM") {
-			return shown, errNoConfig
-		}
 		if refusal, refused := refusalOf(err); refused && (refusal.code == "" || !refusal.transient) {
 			break // hosted servers have no common code for a hidden command
 		}
@@ -73,6 +63,11 @@ func readSettings(ctx context.Context, node *goredis.Client, info serverInfo) (s
 		shown[r.name] = values[r.name]
 	}
 	return shown, nil
+}
+
+// hidesAny reports whether the setting of a requirement is unknown.
+func (s settings) hidesAny() bool {
+	return slices.ContainsFunc(requirements(), func(r requirement) bool { return s[r.name] == "" })
 }
 
 // unmet returns the requirements whose setting is shown with another value.
@@ -106,7 +101,7 @@ func (t *Transport) verifyDurability(ctx context.Context, info serverInfo, sends
 	if err != nil {
 		return err
 	}
-	if err := t.checkDurability(ctx, node, info, sends); err != nil || !t.cfg.Sharded {
+	if err := checkDurability(ctx, node, info, sends); err != nil || !t.cfg.Sharded {
 		return err
 	}
 	return t.client.(*goredis.ClusterClient).ForEachMaster(ctx, func(ctx context.Context, node *goredis.Client) error {
@@ -114,27 +109,18 @@ func (t *Transport) verifyDurability(ctx context.Context, info serverInfo, sends
 		if _, answered := refusalOf(err); err != nil && !answered {
 			return nil // a shard that is down must not hold up the others
 		}
-		return t.checkDurability(ctx, node, parseInfo(text), sends)
+		return checkDurability(ctx, node, parseInfo(text), sends)
 	})
 }
 
-// checkDurability judges a server that hides its append-only file from CONFIG by INFO, where a replica will do.
-// Only a user who sends needs the privilege to see the settings.
-func (t *Transport) checkDurability(ctx context.Context, node *goredis.Client, info serverInfo, sends bool) error {
+// checkDurability refuses a node whose settings are unsafe. Only a user who sends must be able to see them all.
+func checkDurability(ctx context.Context, node *goredis.Client, info serverInfo, sends bool) error {
 	shown, err := readSettings(ctx, node, info)
-	if err != nil && (sends || !errors.Is(err, errNoConfig)) {
+	if err != nil {
 		return err
 	}
-	if err := shown.refusal(); err != nil || shown[appendOnly] != "" {
-		return err
+	if sends && shown.hidesAny() {
+		return errNoConfig
 	}
-	switch {
-	case info["aof_enabled"] != "0", t.cfg.Replicas > 0, info.onlineReplicas() > 0:
-		return nil
-	case info["loading"] == "1": // the append-only file is off while it is read
-		return errLoading
-	case info["repl_backlog_active"] == "1": // as after a failover, which must not keep a service from starting
-		return errReplicaGone
-	}
-	return errVolatile
+	return shown.refusal()
 }

@@ -31,8 +31,16 @@ func (i serverInfo) onlineReplicas() (n int) {
 	return n
 }
 
-// hadOnlyBackups reports whether the section commandstats shows copies of the data, but none by a replica.
-// A replica asks with PSYNC, and redis-cli --rdb with SYNC.
-func (i serverInfo) hadOnlyBackups() bool {
-	return i["cmdstat_sync"] != "" && i["cmdstat_psync"] == ""
+// replicaRequests changes whenever a replica connects, and is empty if none has. A replica asks for the data
+// with PSYNC, and a backup by redis-cli --rdb with SYNC.
+func (i serverInfo) replicaRequests() string { return i["cmdstat_psync"] }
+
+// hasBacklog reports whether the server keeps its latest writes for replicas that return.
+func (i serverInfo) hasBacklog() bool { return i["repl_backlog_active"] == "1" }
+
+// hasUnexplainedBacklog reports whether the statistics, which CONFIG RESETSTAT clears, do not show who the backlog
+// is for. A promoted server has one from its time as a replica.
+func (i serverInfo) hasUnexplainedBacklog() bool {
+	promoted := strings.Trim(i["master_replid2"], "0") != ""
+	return i.hasBacklog() && !promoted && i.replicaRequests() == "" && i["cmdstat_sync"] == ""
 }
