@@ -50,6 +50,19 @@ func TestRedeliveryWithoutTheUniqueIndexHasNoSecondEffect(t *testing.T) {
 	wantSum(t, s, 11)
 }
 
+func TestPublishBeforeTheFirstStartIsNoRestore(t *testing.T) {
+	t.Parallel()
+	_, migrated := newDatabase(t)
+	ctx := t.Context()
+	harness.Must(t, migrated.Database().Drop(ctx))
+	s := mongodb.New(migrated.Database(), mongodb.Config{})
+	bus := harness.NewBus(t, s, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.Subscribe("t", mongodb.Handle(add))))
+	harness.Must(t, bus.Publish(ctx, cap.NoTx, "t", 1, cap.WithKey("k")))
+	harness.Start(t, bus)
+	awaitInbox(t, s, 1)
+	wantSum(t, s, 1)
+}
+
 // While an index build waits for an open transaction, the server refuses new ones on its collection.
 func TestRedeliveryDuringARestoreStaysWithTheBroker(t *testing.T) {
 	t.Parallel()
@@ -66,13 +79,21 @@ func TestRedeliveryDuringARestoreStaysWithTheBroker(t *testing.T) {
 	bus := harness.StartBus(t, watched, queue, harness.WithSubscriptions(harness.Subscribe("t", mongodb.Handle(add))))
 	harness.Must(t, bus.Publish(ctx, cap.NoTx, "t", 1))
 	awaitInbox(t, s, 1)
+	var indexes []bson.D
+	cursor, err := inbox.Indexes().List(ctx)
+	harness.Must(t, err)
+	harness.Must(t, cursor.All(ctx, &indexes))
 	backup, err := inbox.FindOne(ctx, bson.M{}).Raw()
 	harness.Must(t, errors.Join(err, inbox.Drop(ctx)))
 
 	queue.Inject(queue.Sent()[0])
 	testwait.Eventually(t, "the delivery has reached the inbox", func() bool { return refused.Load() || count(t, inbox, bson.M{}) > 0 })
 	_, err = inbox.InsertOne(ctx, backup)
-	harness.Must(t, errors.Join(err, s.Migrate(ctx)))
+	harness.Must(t, err)
+	if err := s.Migrate(ctx); !errors.Is(err, mongodb.ErrSchema) {
+		t.Fatalf("during the restore, Migrate returned %v", err)
+	}
+	harness.Must(t, s.Database().RunCommand(ctx, bson.D{{Key: "createIndexes", Value: inbox.Name()}, {Key: "indexes", Value: indexes}}).Err())
 	harness.Must(t, bus.Publish(ctx, cap.NoTx, "t", 10))
 	awaitInbox(t, s, 2)
 	wantSum(t, s, 11)

@@ -2,6 +2,7 @@ package mongodb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -169,9 +170,48 @@ func (s *Store) compare(ctx context.Context, step migration) (diff difference, e
 		if err != nil {
 			return diff, fmt.Errorf("list the indexes of %s: %w", c.Name(), err)
 		}
+		restoring, err := s.isBeingRestored(ctx, c, present)
+		if err != nil {
+			return diff, fmt.Errorf("read %s: %w", c.Name(), err)
+		}
+		if restoring {
+			diff.conflicts = append(diff.conflicts, c.restoreConflict())
+			continue
+		}
 		diff.compareIndexes(c, present)
 	}
 	return diff, nil
+}
+
+// isBeingRestored reports whether a collection has documents but none of its indexes. Migrate creates a collection
+// together with its indexes, whereas mongorestore builds them last. An inbox that is still being filled would
+// not recognize the duplicates of the rest.
+func (s *Store) isBeingRestored(ctx context.Context, c collectionSchema, present []*index) (bool, error) {
+	hasIndex := slices.ContainsFunc(present, func(i *index) bool { return i.Name != indexID })
+	if hasIndex || len(c.indexes) == 0 {
+		return false, nil
+	}
+	filter := bson.M{}
+	if c.Collection == s.outbox.Collection { // a Publish before the first Start creates it too, but finishes no message
+		filter["expires"] = bson.M{"$exists": true}
+	}
+	err := c.FindOne(ctx, filter, options.FindOne().SetProjection(bson.M{"_id": 1})).Err()
+	if errors.Is(err, mongo.ErrNoDocuments) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// restoreConflict gives the command for one index, after which Migrate creates the others.
+func (c collectionSchema) restoreConflict() string {
+	first := c.indexes[0]
+	spec := bson.D{{Key: "name", Value: first.Name}, {Key: "key", Value: first.Key}}
+	if first.Partial != nil {
+		spec = append(spec, bson.E{Key: "partialFilterExpression", Value: first.Partial})
+	}
+	command, _ := bson.MarshalExtJSON(bson.D{{Key: "createIndexes", Value: c.Name()}, {Key: "indexes", Value: bson.A{spec}}}, false, false) // it has only plain values
+	return fmt.Sprintf("%s has documents but no indexes, as during mongorestore; let the restore finish, "+
+		"or if none is running, run `db.runCommand(%s)` and then Migrate", c.Name(), command)
 }
 
 // unusableOption names an option that would lose messages, or make different ids equal.
