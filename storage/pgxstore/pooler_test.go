@@ -3,6 +3,7 @@ package pgxstore_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -53,6 +54,26 @@ func TestInsertsStayPreparedOnlyWithoutAPooler(t *testing.T) {
 		if n := s.count(t, "pg_prepared_statements WHERE statement LIKE '%INSERT ' || 'INTO%received%'"); n > 0 != want {
 			t.Errorf("%s: %d inserts are prepared", dsn, n)
 		}
+	}
+}
+
+// ProxySQL answers "SELECT pg_backend_pid()" itself, with the id that it has announced. A function of that name
+// does the same here, behind PgBouncer.
+func TestPoolerThatAnswersForTheServerIsDetected(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	direct := newDatabase(t)
+	onServer(t, direct, `CREATE FUNCTION public.pg_backend_pid() RETURNS bigint LANGUAGE sql AS $$ SELECT current_setting('test.announced')::bigint $$`)
+	s := siteAt(t, behindPgBouncer(t, direct, "default_pool_size=1"), inMode(pgx.QueryExecModeCacheStatement), func(c *pgxpool.Config) {
+		c.MaxConns = 1
+		c.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
+			_, err := conn.Exec(ctx, fmt.Sprintf("SET search_path = public, pg_catalog; SET test.announced = %d", conn.PgConn().PID()))
+			return err
+		}
+	})
+	s.accept(t)
+	if n := s.count(t, "pg_prepared_statements WHERE statement LIKE '%INSERT ' || 'INTO%received%'"); n > 0 {
+		t.Errorf("%d inserts are prepared, as on a direct connection", n)
 	}
 }
 

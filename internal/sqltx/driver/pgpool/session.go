@@ -23,11 +23,11 @@ func SetUpSession(params map[string]string) pgconn.AfterConnectFunc {
 
 // setUp runs the result of missing. That is not part of the start-up message, in which PgBouncer refuses what it
 // does not know; what the server refuses stays as it is. The number of the session reveals a pooler, which gives
-// the client one of its own.
+// the client one of its own. ProxySQL would answer the query itself if the function had no schema.
 func setUp(ctx context.Context, conn *pgconn.PgConn, set string) error {
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
-	results, err := conn.Exec(ctx, set+"SELECT pg_backend_pid()").ReadAll()
+	results, err := conn.Exec(ctx, set+"SELECT pg_catalog.pg_backend_pid()").ReadAll()
 	if _, refused := errors.AsType[*pgconn.PgError](err); refused && !conn.IsClosed() {
 		return nil
 	}
