@@ -1,6 +1,7 @@
 package drivers
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -76,8 +77,6 @@ func TestRisksAreReported(t *testing.T) {
 	for _, c := range []struct{ change, want string }{
 		{"SELECT 1", "locks of a vanished client"},
 		{"SET idle_in_transaction_session_timeout = '15min'", ""},
-		{"ALTER TABLE cap_published SET UNLOGGED", "UNLOGGED"},
-		{"ALTER TABLE cap_received ALTER seq SET CACHE 100", "CACHE above 1"},
 		{"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'PostgreSQL 15.2-YB-2.25.0.0-b0' $$; SET search_path = public, pg_catalog", "YugabyteDB"},
 		{"CREATE OR REPLACE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'CockroachDB CCL v25.2.0' $$", "CockroachDB"},
 	} {
@@ -91,6 +90,47 @@ func TestRisksAreReported(t *testing.T) {
 	if err := s.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "CockroachDB") {
 		t.Errorf("without PostgreSQL's settings: %v", err)
 	}
+}
+
+func TestTablesThatLoseOrReorderAreRefused(t *testing.T) {
+	t.Parallel()
+	for change, want := range map[string]string{
+		"ALTER TABLE cap_published SET UNLOGGED":            "UNLOGGED",
+		"ALTER TABLE cap_received SET UNLOGGED":             "UNLOGGED",
+		"ALTER TABLE cap_bus_metadata SET UNLOGGED":         "UNLOGGED",
+		"ALTER TABLE cap_published ALTER seq SET CACHE 100": "CACHE above 1",
+		"ALTER TABLE cap_published SET UNLOGGED, ALTER seq SET CACHE 2; ALTER TABLE cap_received SET UNLOGGED, ALTER seq SET CACHE 2": "CACHE above 1",
+	} {
+		t.Run(change, func(t *testing.T) {
+			t.Parallel()
+			s := pgxDriver.site(t)
+			open := func(cfg gormstore.Config) site { return site{Store: gormstore.New(s.DB(), cfg)} }
+			exec(t, s.db, strings.Split(change, ";")...)
+			refusal := open(gormstore.Config{}).Check(t.Context())
+			if refusal == nil || !strings.Contains(refusal.Error(), want) || !strings.Contains(refusal.Error(), "AllowLoss") {
+				t.Fatalf("Check returned %v", refusal)
+			}
+			if err := open(gormstore.Config{}).publish(t, records("t", 1)...); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("a publish without Start returned %v", err)
+			}
+			hasty := open(gormstore.Config{AllowLoss: true})
+			must(t, hasty.Check(t.Context()))
+			if risks := harness.Risks(hasty); !harness.Mentions(risks, want) {
+				t.Errorf("with AllowLoss, the risks are %q", risks)
+			}
+			for _, remedy := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(refusal.Error(), -1) {
+				exec(t, s.db, strings.Split(remedy[1], ";")...)
+			}
+			must(t, open(gormstore.Config{}).Check(t.Context()))
+		})
+	}
+}
+
+func TestCachedSequenceOfAFurtherColumnIsAccepted(t *testing.T) {
+	t.Parallel()
+	s := pgxDriver.site(t)
+	exec(t, s.db, "ALTER TABLE cap_published ADD audit_id bigserial", "ALTER SEQUENCE cap_published_audit_id_seq CACHE 100")
+	must(t, s.Check(t.Context()))
 }
 
 // A restore drops the tables before it creates them.

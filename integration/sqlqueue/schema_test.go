@@ -55,6 +55,26 @@ func withoutDDL(t *testing.T, dsn string) string {
 	return with(t, dsn, "", "options=-crole="+role)
 }
 
+func TestTablesThatLoseOrReorderAreRefused(t *testing.T) {
+	t.Parallel()
+	for change, remedy := range map[string]string{
+		"ALTER TABLE cap_queue_messages SET UNLOGGED":            "ALTER TABLE cap_queue_messages SET LOGGED",
+		"ALTER TABLE cap_queue_deliveries SET UNLOGGED":          "ALTER TABLE cap_queue_deliveries SET LOGGED",
+		"ALTER TABLE cap_queue_messages ALTER seq SET CACHE 100": "ALTER SEQUENCE cap_queue_messages_seq_seq CACHE 1",
+	} {
+		t.Run(change, func(t *testing.T) {
+			t.Parallel()
+			dsn := postgres().newDatabase(t)
+			must(t, open(t, sqlqueue.Config{DSN: dsn}).Check(t.Context()))
+			run(t, dsn, change)
+			wantError(t, open(t, sqlqueue.Config{DSN: dsn}).Check(t.Context()), false, remedy)
+			must(t, open(t, sqlqueue.Config{DSN: dsn, AllowLoss: true}).Check(t.Context()))
+			run(t, dsn, remedy)
+			roundTrip(t, open(t, sqlqueue.Config{DSN: dsn}), "g")
+		})
+	}
+}
+
 func TestEveryTableHasAPrimaryKey(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, k kind) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/capbus/gocap/internal/sqltx/database/durable"
 )
 
 // postgresRandom is a new generation. A counter could repeat a cached value after a
@@ -29,7 +31,22 @@ func (p *postgres) checkServer(ctx context.Context) error {
 	if utf8[0] == 0 {
 		return errEncoding
 	}
-	return nil
+	return p.checkDurability(ctx)
+}
+
+func (p *postgres) checkDurability(ctx context.Context) error {
+	if p.cfg.AllowLoss {
+		return nil
+	}
+	const messages = `pg_catalog.to_regclass($1::text)`
+	const others = `pg_catalog.to_regclass($2::text), pg_catalog.to_regclass($3::text), pg_catalog.to_regclass($4::text)`
+	var needed durable.Repairs
+	err := p.each(ctx, func(scan func(...any) error) error { return scan(&needed.LogTables, &needed.UncacheSequences) },
+		`SELECT `+durable.PostgresRepairs(messages+`, `+others, messages), p.tables.messages, p.tables.deliveries, p.tables.groups, p.tables.bindings)
+	if faults := needed.Faults(); len(faults) > 0 {
+		return &serverError{durable.Refusal(strings.Join(faults, "; ")).Error()}
+	}
+	return err
 }
 
 func (p *postgres) schemaQuery() (string, []any) {

@@ -1,6 +1,8 @@
 package pgsql
 
 import (
+	"strings"
+
 	"github.com/capbus/gocap/internal/sqltx/database/durable"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -16,4 +18,9 @@ func (d *postgres) durably(value string) string {
 
 // CheckDurability accepts fsync=off, which Risks lists. Only disposable servers have it, such as those of test
 // containers, because a power failure then corrupts the whole database.
-func (d *postgres) CheckDurability() error { return nil }
+func (d *postgres) CheckDurability() error {
+	if faults := *d.unsafe.Load(); len(faults) > 0 {
+		return durable.Refusal(strings.Join(faults, "; "))
+	}
+	return nil
+}
