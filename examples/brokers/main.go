@@ -48,7 +48,8 @@ func newTransport(name, address string) (transport.Transport, error) {
 	case "kafka":
 		return kafka.New(kafka.Config{Brokers: address}), nil
 	case "nats":
-		return nats.New(nats.Config{URL: address}), nil
+		// A single server needs AllowLoss. On a cluster, leave it out.
+		return nats.New(nats.Config{URL: address, AllowLoss: true}), nil
 	case "rabbitmq":
 		return rabbitmq.New(rabbitmq.Config{URL: address}), nil
 	case "redis":

@@ -47,7 +47,7 @@ func catalogBroker(kind, address, name string) func(*cap.Options) {
 				return transport.Identity{ID: m.Headers["id"], Topic: m.Headers["type"]}, nil
 			}
 		default:
-			o.Transport = nats.New(nats.Config{URL: address, Stream: name, Subjects: []string{"product.>"}, Consumers: existing, AckWait: 3 * time.Second})
+			o.Transport = nats.New(nats.Config{URL: address, AllowLoss: true, Stream: name, Subjects: []string{"product.>"}, Consumers: existing, AckWait: 3 * time.Second})
 		}
 	}
 }

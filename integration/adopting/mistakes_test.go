@@ -50,6 +50,7 @@ func TestForgottenNATSSettingIsNamed(t *testing.T) {
 		"Config.Subjects": {Stream: "S"},
 	} {
 		cfg.URL = node.ClientURL()
+		cfg.AllowLoss = true
 		wantRefusal(t, harness.MemoryBus(t, closing(t, nats.New(cfg)), harness.Subscribe("t.a", new(harness.Journal).Handle)), setting)
 	}
 }

@@ -50,7 +50,7 @@ func TestGroupSkipsWhatItsConsumerHasSkipped(t *testing.T) {
 	_, err = old.Next()
 	harness.Must(t, err)
 	harness.Start(t, harness.MemoryBus(t, closing(t, nats.New(nats.Config{
-		URL: node.ClientURL(), Stream: "S", Subjects: []string{"t.>"}, Consumers: map[string]string{"g.v1": "old"}, AckWait: time.Second,
+		URL: node.ClientURL(), Stream: "S", Subjects: []string{"t.>"}, Consumers: map[string]string{"g.v1": "old"}, AckWait: time.Second, AllowLoss: true,
 	})), harness.Subscribe("t.*.#", j.Handle)))
 	wantExactly(t, j, numbers(3, 6)...)
 }
@@ -83,7 +83,7 @@ func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
 	}
 	newBus := func(consumer string) *cap.Bus {
 		return harness.MemoryBus(t, closing(t, nats.New(nats.Config{
-			URL: node.ClientURL(), Stream: name, Subjects: subjects, Consumers: map[string]string{"g.v1": consumer},
+			URL: node.ClientURL(), Stream: name, Subjects: subjects, Consumers: map[string]string{"g.v1": consumer}, AllowLoss: true,
 			AckWait: time.Second, RefreshInterval: 100 * time.Millisecond,
 		})), harness.Subscribe(subjects[0], j.Handle), harness.Subscribe(subjects[1], j.Handle))
 	}
@@ -176,7 +176,7 @@ func TestConsumerThatKeepsRefusingAMessage(t *testing.T) {
 
 			newBus := func(j *harness.Journal) *cap.Bus {
 				return harness.MemoryBus(t, closing(t, nats.New(nats.Config{
-					URL: node.ClientURL(), Stream: "S", Subjects: []string{"t", "other"}, Consumers: map[string]string{"g.v1": "old"}, AckWait: time.Second,
+					URL: node.ClientURL(), Stream: "S", Subjects: []string{"t", "other"}, Consumers: map[string]string{"g.v1": "old"}, AckWait: time.Second, AllowLoss: true,
 				})), harness.Subscribe("t", j.Handle))
 			}
 			j, from := new(harness.Journal), 1
@@ -220,7 +220,7 @@ func TestIdleConsumerBetweenTwoPullsIsNotReplaced(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, js.Conn().Flush())
 
-	tr := nats.New(nats.Config{URL: node.ClientURL(), Stream: "S", Subjects: []string{"t"}, Consumers: map[string]string{"g.v1": old.CachedInfo().Name}})
+	tr := nats.New(nats.Config{URL: node.ClientURL(), AllowLoss: true, Stream: "S", Subjects: []string{"t"}, Consumers: map[string]string{"g.v1": old.CachedInfo().Name}})
 	harness.Start(t, harness.MemoryBus(t, closing(t, tr), harness.Subscribe("t", new(harness.Journal).Handle)))
 	info, err := stream.Info(t.Context())
 	harness.Must(t, err)

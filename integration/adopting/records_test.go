@@ -170,7 +170,7 @@ func TestNATSPositionIsKnownInARetry(t *testing.T) {
 	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"t"}, FirstSeq: 70})
 	harness.Must(t, err)
 	j := new(harness.Journal)
-	tr := closing(t, nats.New(nats.Config{URL: node.ClientURL(), Stream: "S", Subjects: []string{"t"}}))
+	tr := closing(t, nats.New(nats.Config{URL: node.ClientURL(), AllowLoss: true, Stream: "S", Subjects: []string{"t"}}))
 	bus := harness.Start(t, harness.MemoryBus(t, tr, harness.Subscribe("t", inRetry(func(ctx context.Context, m *cap.Message) error {
 		p, ok := nats.PositionOf(m)
 		return j.Handle(ctx, fmt.Sprint(p.Stream, p.Sequence, p.Time.UnixNano(), ok))

@@ -214,7 +214,7 @@ func (m *mutualTLS) nats() transport.Transport {
 	node := startNATS(m.t, func(o *server.Options) {
 		o.TLSConfig, o.TLSTimeout, o.AuthTimeout, o.Username, o.Password = m.server, 30, 30, "app", secret
 	})
-	return closing(m.t, nats.New(nats.Config{URL: node.ClientURL(), AckWait: lease, Options: []natsgo.Option{
+	return closing(m.t, nats.New(nats.Config{URL: node.ClientURL(), AllowLoss: true, AckWait: lease, Options: []natsgo.Option{
 		natsgo.RootCAs(m.file("ca.pem")), natsgo.ClientCert(m.file("client.pem"), m.file("client.pem")), natsgo.UserInfoHandler(m.login("app", secret)),
 	}}))
 }

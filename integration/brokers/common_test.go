@@ -265,7 +265,7 @@ func TestProvideTransport(t *testing.T) {
 	t.Parallel()
 	for _, provide := range []fx.Option{
 		cap.ProvideTransport(kafka.New, kafka.Config{Brokers: startKafka(t).ListenAddrs()[0]}),
-		cap.ProvideTransport(nats.New, nats.Config{URL: startNATS(t, nil).ClientURL()}),
+		cap.ProvideTransport(nats.New, nats.Config{URL: startNATS(t, nil).ClientURL(), AllowLoss: true}),
 		cap.ProvideTransport(redis.New, redis.Config{URL: testenv.Redis(t)}),
 	} {
 		var tr transport.Transport

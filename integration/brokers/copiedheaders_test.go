@@ -183,7 +183,7 @@ func natsSplitter(t *testing.T) splitter {
 	t.Helper()
 	url := startNATS(t, nil).ClientURL()
 	js := natsClient(t, url)
-	return splitter{withTransport(closing(t, nats.New(nats.Config{URL: url}))), func(headers map[string]string, body []byte) {
+	return splitter{withTransport(closing(t, nats.New(nats.Config{URL: url, AllowLoss: true}))), func(headers map[string]string, body []byte) {
 		msg := &natsgo.Msg{Subject: "gocap." + itemTopic, Header: natsgo.Header{}, Data: body}
 		for name, value := range headers {
 			msg.Header.Set(name, value)

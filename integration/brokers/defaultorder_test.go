@@ -42,7 +42,7 @@ func capFixtures() []fixture {
 		return redisOpener(t, redis.Config{DotNetCAP: true}, goredis.UniversalOptions{Addrs: []string{runRedis(t, "port", `save ""`)}})
 	}}, {name: "cap-nats", plain: func(t *testing.T) opener {
 		t.Helper()
-		return natsOpener(t, nats.Config{URL: startNATS(t, nil).ClientURL(), DotNetCAP: true})
+		return natsOpener(t, nats.Config{URL: startNATS(t, nil).ClientURL(), AllowLoss: true, DotNetCAP: true})
 	}}, {name: "cap-kafka", plain: func(t *testing.T) opener {
 		t.Helper()
 		cfg, _ := kafkaConfig(t)

@@ -144,7 +144,7 @@ func TestNATSKeyRunCanBeForwardedWithItsHeaders(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			url := configureNATS(t, "").ClientURL()
-			js, tr := natsClient(t, url), closing(t, c.open(nats.Config{URL: url}))
+			js, tr := natsClient(t, url), closing(t, c.open(nats.Config{URL: url, AllowLoss: true}))
 			wantRunResults(t, tr.Send(t.Context(), keyRun(c.length)), c.length, false)
 			stream, err := js.Stream(t.Context(), "gocap")
 			harness.Must(t, err)
@@ -155,7 +155,7 @@ func TestNATSKeyRunCanBeForwardedWithItsHeaders(t *testing.T) {
 			_, err = js.PublishMsg(t.Context(), &natsgo.Msg{Subject: "archive", Header: last.Header, Data: last.Data})
 			harness.Must(t, err)
 
-			risks := closing(t, batchingNATS(nats.Config{URL: url})).Audit(t.Context()).Risks
+			risks := closing(t, batchingNATS(nats.Config{URL: url, AllowLoss: true})).Audit(t.Context()).Risks
 			if got := natsStream(t, js).Config.AllowAtomicPublish; got != c.atomic || mentions(risks, "Config.AllowAtomic") == c.atomic {
 				t.Errorf("allow_atomic is %t, and a transport that wants it reports %q", got, risks)
 			}
@@ -185,7 +185,7 @@ func TestNATSKeyRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			url := configureNATS(t, c.server).ClientURL()
-			js, tr, msgs := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url})), keyRun(length)
+			js, tr, msgs := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url, AllowLoss: true})), keyRun(length)
 			if cfg := c.stream; cfg != nil {
 				cfg.Name, cfg.Subjects, cfg.Discard = "gocap", []string{"gocap.>"}, jetstream.DiscardNew
 				_, err := js.CreateStream(t.Context(), *cfg)
@@ -240,7 +240,7 @@ func TestNATSKeyRunIsRepublishedIntoAnotherStream(t *testing.T) {
 	t.Parallel()
 	const length = 10
 	url := configureNATS(t, "").ClientURL()
-	js, tr := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url}))
+	js, tr := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url, AllowLoss: true}))
 	archive, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive", Subjects: []string{"archive.>"}})
 	harness.Must(t, err)
 	_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{
@@ -262,7 +262,7 @@ func TestNATSKeyRunIsRepublishedAfterAnEdit(t *testing.T) {
 	t.Parallel()
 	const length = 10
 	url := configureNATS(t, "").ClientURL()
-	js, tr := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url}))
+	js, tr := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url, AllowLoss: true}))
 	harness.Must(t, tr.Check(t.Context()))
 	archive, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive", Subjects: []string{"archive.>"}})
 	harness.Must(t, err)
@@ -282,7 +282,7 @@ func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	url := configureNATS(t, natsAccount("max_file: 50000")).ClientURL()
-	tr, msgs := closing(t, batchingNATS(nats.Config{URL: url, RefreshInterval: refresh})), keyRun(12)
+	tr, msgs := closing(t, batchingNATS(nats.Config{URL: url, AllowLoss: true, RefreshInterval: refresh})), keyRun(12)
 	for _, m := range msgs {
 		m.Body = make([]byte, 10_000)
 	}

@@ -86,7 +86,7 @@ func matrixTransports() []matrixTransport {
 		name:  "nats",
 		place: func(t *testing.T, _ string) string { t.Helper(); return startNATS(t, nil).ClientURL() },
 		open: func(addr, _ string) (transport.Transport, func() error, error) {
-			tr := nats.New(nats.Config{URL: addr})
+			tr := nats.New(nats.Config{URL: addr, AllowLoss: true})
 			return tr, tr.Close, nil
 		},
 	}, {

@@ -46,7 +46,7 @@ func startNATS(t *testing.T, change func(*server.Options)) *server.Server {
 func natsConfig(t *testing.T) (nats.Config, jetstream.JetStream) {
 	t.Helper()
 	url := startNATS(t, nil).ClientURL()
-	return nats.Config{URL: url, RefreshInterval: refresh / 2}, natsClient(t, url)
+	return nats.Config{URL: url, AllowLoss: true, RefreshInterval: refresh / 2}, natsClient(t, url)
 }
 
 func natsClient(t *testing.T, url string) jetstream.JetStream {
@@ -64,7 +64,7 @@ func natsLayout() layout {
 		t.Helper()
 		url := startNATS(t, nil).ClientURL()
 		return func(n *network) adapter {
-			return closing(t, nats.New(nats.Config{URL: url, AckWait: lease, Options: []natsgo.Option{natsgo.SetCustomDialer(n)}}))
+			return closing(t, nats.New(nats.Config{URL: url, AllowLoss: true, AckWait: lease, Options: []natsgo.Option{natsgo.SetCustomDialer(n)}}))
 		}
 	}}
 }
@@ -76,7 +76,7 @@ func TestNATSTLSAndPassword(t *testing.T) {
 		o.TLSConfig, o.TLSTimeout, o.Username, o.Password = serverTLS, 30, "app", secret
 	})
 	open := func(password string, opts ...natsgo.Option) adapter {
-		return nats.New(nats.Config{URL: fmt.Sprintf(" tls://app:%s@%s\n", password, s.Addr()), Options: append(opts, natsgo.Timeout(testwait.Timeout))})
+		return nats.New(nats.Config{URL: fmt.Sprintf(" tls://app:%s@%s\n", password, s.Addr()), AllowLoss: true, Options: append(opts, natsgo.Timeout(testwait.Timeout))})
 	}
 	roundTrip(t, open(secret, natsgo.Secure(clientTLS)))
 	wantRefusal(t, open(secret+"x", natsgo.Secure(clientTLS)), "uthorization")
@@ -117,17 +117,17 @@ func TestNATSCredentialsFile(t *testing.T) {
 	harness.Must(t, os.WriteFile(file, credentials, 0o600))
 
 	patient := natsgo.Timeout(testwait.Timeout)
-	roundTrip(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{patient, natsgo.UserCredentials(file)}}))
-	wantRefusal(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{patient}}), "uthorization")
-	wantRefusal(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{natsgo.UserCredentials(file + ".missing")}}), "app.creds.missing")
+	roundTrip(t, nats.New(nats.Config{URL: url, AllowLoss: true, Options: []natsgo.Option{patient, natsgo.UserCredentials(file)}}))
+	wantRefusal(t, nats.New(nats.Config{URL: url, AllowLoss: true, Options: []natsgo.Option{patient}}), "uthorization")
+	wantRefusal(t, nats.New(nats.Config{URL: url, AllowLoss: true, Options: []natsgo.Option{natsgo.UserCredentials(file + ".missing")}}), "app.creds.missing")
 }
 
 func TestNATSUnsupportedServers(t *testing.T) {
 	t.Parallel()
-	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, func(o *server.Options) { o.JetStream = false }).ClientURL()}), "jetstream not enabled")
+	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, func(o *server.Options) { o.JetStream = false }).ClientURL(), AllowLoss: true}), "jetstream not enabled")
 	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), Replicas: 3}), "replicas")
 	old := natsgo.SetCustomDialer(rewriter{`"version":"` + server.VERSION[:4], `"version":"2.09`})
-	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), Options: []natsgo.Option{old}}), "2.10 or newer")
+	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), AllowLoss: true, Options: []natsgo.Option{old}}), "2.10 or newer")
 }
 
 // rewriter dials connections that replace a text from the server with one of the same length.
@@ -246,7 +246,7 @@ func TestNATSStreamDeletedDuringStart(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	s := startNATS(t, nil)
-	cfg, js := nats.Config{URL: s.ClientURL(), RefreshInterval: refresh}, natsClient(t, s.ClientURL())
+	cfg, js := nats.Config{URL: s.ClientURL(), AllowLoss: true, RefreshInterval: refresh}, natsClient(t, s.ClientURL())
 	dir, saved := filepath.Join(s.StoreDir(), server.DEFAULT_GLOBAL_ACCOUNT, "streams", "gocap"), t.TempDir()
 	send(t, closing(t, nats.New(cfg)), "order.old", "deleted")
 	harness.Must(t, os.CopyFS(saved, os.DirFS(filepath.Join(dir, "msgs"))))

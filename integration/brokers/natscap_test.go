@@ -125,7 +125,7 @@ func TestNATSContinuesWhereCAPStopped(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg, opts, streams := nats.Config{DotNetCAP: true}, []subscribe.Option{}, []string{"order", "payment"}
+			cfg, opts, streams := nats.Config{DotNetCAP: true, AllowLoss: true}, []subscribe.Option{}, []string{"order", "payment"}
 			var admin string
 			switch name {
 			case "cluster":
@@ -158,7 +158,7 @@ func TestNATSContinuesWhereCAPStopped(t *testing.T) {
 			case "ordered":
 				opts = append(opts, subscribe.Ordered())
 			case "subjects":
-				cfg, want, streams = nats.Config{URL: admin, Stream: "order", Subjects: []string{"order.>"}}, want[:5], streams[:1]
+				cfg, want, streams = nats.Config{URL: admin, AllowLoss: true, Stream: "order", Subjects: []string{"order.>"}}, want[:5], streams[:1]
 			}
 
 			store, seen := newStore(), new(harness.Journal)
@@ -290,5 +290,5 @@ func TestNATSStreamPerFirstWord(t *testing.T) {
 	if err := tr.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"*.placed"}}); err == nil || errors.Is(err, transport.ErrUnavailable) {
 		t.Errorf("Declare with a wildcard for the stream returned %v", err)
 	}
-	wantRefusal(t, nats.New(nats.Config{URL: cfg.URL, DotNetCAP: true, Stream: "order"}), "excludes")
+	wantRefusal(t, nats.New(nats.Config{URL: cfg.URL, AllowLoss: true, DotNetCAP: true, Stream: "order"}), "excludes")
 }

@@ -21,18 +21,18 @@ func natsFixture() fixture {
 		name: "nats", rotating: rotatingNATS, vanishing: vanishingNATS,
 		plain: func(t *testing.T) opener {
 			t.Helper()
-			return natsOpener(t, nats.Config{URL: startNATS(t, nil).ClientURL()})
+			return natsOpener(t, nats.Config{URL: startNATS(t, nil).ClientURL(), AllowLoss: true})
 		},
 		restricted: func(t *testing.T) (_, _ transport.Transport) {
 			t.Helper()
 			addr := configureNATS(t, "authorization { users: ["+natsUser("publisher", natsPublisher)+natsUser("consumer", natsConsumer)+"] }").Addr()
-			return closing(t, nats.New(nats.Config{URL: fmt.Sprintf("nats://publisher:p@%s", addr)})),
-				closing(t, nats.New(nats.Config{URL: fmt.Sprintf("nats://consumer:p@%s", addr)}))
+			return closing(t, nats.New(nats.Config{URL: fmt.Sprintf("nats://publisher:p@%s", addr), AllowLoss: true})),
+				closing(t, nats.New(nats.Config{URL: fmt.Sprintf("nats://consumer:p@%s", addr), AllowLoss: true}))
 		},
 		small: func(t *testing.T) opener {
 			t.Helper()
 			url := startNATS(t, func(o *server.Options) { o.JetStreamMaxStore = 4 << 20 }).ClientURL()
-			return natsOpener(t, nats.Config{URL: url, Retention: time.Millisecond, RefreshInterval: refresh})
+			return natsOpener(t, nats.Config{URL: url, AllowLoss: true, Retention: time.Millisecond, RefreshInterval: refresh})
 		},
 		cluster: func(t *testing.T) (opener, []func()) {
 			t.Helper()

@@ -100,7 +100,7 @@ func TestNATSWorksOrStartNamesSetting(t *testing.T) {
 				harness.Must(t, err)
 			}
 			var seen harness.Journal
-			cfg := nats.Config{URL: url, MaxBytes: c.maxBytes, Retention: time.Millisecond, RefreshInterval: refresh / 2}
+			cfg := nats.Config{URL: url, AllowLoss: true, MaxBytes: c.maxBytes, Retention: time.Millisecond, RefreshInterval: refresh / 2}
 			bus := newBus(t, closing(t, nats.New(cfg)), harness.Subscribe("order.*", seen.Handle, subscribe.Ordered()))
 			if c.refusal == "" {
 				seen.WaitFor(t, harness.PublishRange(t, harness.Start(t, bus), "order.placed", 0, 10))
@@ -129,7 +129,7 @@ func TestNATSPublisherLearnsWhyNothingIsStored(t *testing.T) {
 	wantRefusal(t, nats.New(cfg), "Config.Subjects")
 
 	server := configureNATS(t, "no_auth_user: app\nauthorization { users: ["+natsUser("app", natsCommon+"gocap.order.*")+"] }")
-	tr := closing(t, nats.New(nats.Config{URL: server.ClientURL()}))
+	tr := closing(t, nats.New(nats.Config{URL: server.ClientURL(), AllowLoss: true}))
 	testwait.Eventually(t, "only the forbidden topic is refused", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -145,7 +145,7 @@ func TestNATSDrainsWithNewGroup(t *testing.T) {
 	for name, text := range map[string]string{"server": "jetstream { max_file_store: 100000 }", "account": natsAccount("max_file: 100000")} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := nats.Config{URL: configureNATS(t, text).ClientURL(), Retention: -1, RefreshInterval: refresh, AckWait: 2 * time.Second}
+			cfg := nats.Config{URL: configureNATS(t, text).ClientURL(), AllowLoss: true, Retention: -1, RefreshInterval: refresh, AckWait: 2 * time.Second}
 			filler := closing(t, nats.New(cfg))
 			var want []string
 			for {
@@ -302,7 +302,7 @@ func TestNATSLargeMessagesOnVerySlowLink(t *testing.T) {
 
 func TestNATSNotesANearlyFullStream(t *testing.T) {
 	t.Parallel()
-	tr := closing(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), MaxBytes: 10_000, RefreshInterval: refresh}))
+	tr := closing(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), AllowLoss: true, MaxBytes: 10_000, RefreshInterval: refresh}))
 	declare(t, tr, "stopped", "order.placed")
 	send(t, tr, "order.placed", "first")
 	if risks := tr.Audit(t.Context()).Risks; mentions(risks, "nearly full") {
@@ -382,7 +382,7 @@ func TestNATSForbiddenTrimmingKeepsTheReceiver(t *testing.T) {
 	user := natsUser("app", strings.Replace(natsConsumer, "$JS.API.CONSUMER.*.gocap.>", own, 1)+" gocap.>")
 	url := configureNATS(t, "no_auth_user: app\nauthorization { users: ["+user+"] }").ClientURL()
 	var log harness.LogBuffer
-	tr := closing(t, nats.New(nats.Config{URL: url, Retention: time.Millisecond, RefreshInterval: refresh, Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	tr := closing(t, nats.New(nats.Config{URL: url, AllowLoss: true, Retention: time.Millisecond, RefreshInterval: refresh, Logger: slog.New(slog.NewTextHandler(&log, nil))}))
 	send(t, tr, "order.placed", "old")
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

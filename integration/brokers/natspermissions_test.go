@@ -38,7 +38,7 @@ func TestNATSDocumentedPermissionsSuffice(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := nats.Config{URL: configureNATS(t, onlyNATSUser(c.subjects)).ClientURL(), Retention: time.Millisecond, RefreshInterval: refresh / 2}
+			cfg := nats.Config{URL: configureNATS(t, onlyNATSUser(c.subjects)).ClientURL(), AllowLoss: true, Retention: time.Millisecond, RefreshInterval: refresh / 2}
 			var plain, ordered harness.Journal
 			bus := newBus(t, closing(t, nats.New(cfg)),
 				subscribe.To("order.placed", plain.Handle, subscribe.Group("plain")),
@@ -65,7 +65,7 @@ func TestNATSStartNamesThePermissionToReadTheBucket(t *testing.T) {
 	subjects := strings.Replace(natsRequired, natsBucketReads, "$JS.API.DIRECT.GET.KV_gocap_groups.>", 1)
 	url := configureNATS(t, onlyNATSUser(subjects)).ClientURL()
 	var seen harness.Journal
-	bus := newBus(t, closing(t, nats.New(nats.Config{URL: url})), subscribe.To("order.placed", seen.Handle, subscribe.Group("g")))
+	bus := newBus(t, closing(t, nats.New(nats.Config{URL: url, AllowLoss: true})), subscribe.To("order.placed", seen.Handle, subscribe.Group("g")))
 	err := bus.Start(t.Context())
 	if err == nil {
 		harness.Stop(t, bus)
@@ -80,7 +80,7 @@ func TestNATSUnroutableWithoutLookupPermission(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	url := configureNATS(t, onlyNATSUser(natsCommon+"order.> user.>")).ClientURL()
-	tr := closing(t, nats.New(nats.Config{URL: url, Subjects: []string{"order.>"}}))
+	tr := closing(t, nats.New(nats.Config{URL: url, AllowLoss: true, Subjects: []string{"order.>"}}))
 	if err := tr.Send(t.Context(), []*transport.Message{newMessage("user.created", "")})[0]; !errors.Is(err, transport.ErrUnroutable) {
 		t.Errorf("Send returned %v", err)
 	}
@@ -91,9 +91,9 @@ func TestNATSExistingGroupAcknowledgesAsResponse(t *testing.T) {
 	testenv.Full(t)
 	responder := strings.Replace(natsUser("responder", strings.Replace(natsConsumer, "$JS.ACK.>", "", 1)), "subscribe:", "allow_responses: {max: -1}, subscribe:", 1)
 	addr := configureNATS(t, "authorization { users: ["+natsUser("app", natsConsumer+" gocap.>")+responder+"] }").Addr().String()
-	tr := closing(t, nats.New(nats.Config{URL: "nats://app:p@" + addr}))
+	tr := closing(t, nats.New(nats.Config{URL: "nats://app:p@" + addr, AllowLoss: true}))
 	declare(t, tr, "g", "order.placed")
-	_, seen := listen(t, closing(t, nats.New(nats.Config{URL: "nats://responder:p@" + addr})), "order.placed")
+	_, seen := listen(t, closing(t, nats.New(nats.Config{URL: "nats://responder:p@" + addr, AllowLoss: true})), "order.placed")
 	send(t, tr, "order.placed", "a")
 	seen.Wait(t, 1)
 	js := natsClient(t, "nats://app:p@"+addr)
@@ -109,12 +109,12 @@ func TestNATSStartNamesMaxSubscriptions(t *testing.T) {
 	for _, group := range []string{"a", "b", "c"} {
 		subs = append(subs, subscribe.To("order.placed", seen.Handle, subscribe.Group(group)))
 	}
-	bus := newBus(t, closing(t, nats.New(nats.Config{URL: url})), subs...)
+	bus := newBus(t, closing(t, nats.New(nats.Config{URL: url, AllowLoss: true})), subs...)
 	if err := bus.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "max_subscriptions") {
 		t.Errorf("Start returned %v", err)
 		harness.Stop(t, bus)
 	}
-	harness.Start(t, newBus(t, closing(t, nats.New(nats.Config{URL: url})), subs[:2]...))
-	send(t, closing(t, nats.New(nats.Config{URL: url})), "order.placed", "a")
+	harness.Start(t, newBus(t, closing(t, nats.New(nats.Config{URL: url, AllowLoss: true})), subs[:2]...))
+	send(t, closing(t, nats.New(nats.Config{URL: url, AllowLoss: true})), "order.placed", "a")
 	seen.Wait(t, 2)
 }

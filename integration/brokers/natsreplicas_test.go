@@ -75,11 +75,14 @@ func TestNATSReplicasFitTheCluster(t *testing.T) {
 				"R1": {MaxMemory: -1, MaxStore: -1, MaxStreams: -1, MaxConsumers: -1, MaxAckPending: -1},
 			}))
 		}
-		wantNATSReplicas(t, nats.Config{URL: nodes.url()}, 1)
+		wantVerdict(t, nats.Config{URL: nodes.url()}, "allows only one replica")
+		wantNATSReplicas(t, nats.Config{URL: nodes.url(), AllowLoss: true}, 1)
 	})
 	t.Run("a single server has room for one copy", func(t *testing.T) {
 		t.Parallel()
-		wantNATSReplicas(t, nats.Config{URL: configureNATS(t, natsAccount("max_file: 2MB")).ClientURL(), MaxBytes: 1 << 20}, 1)
+		url := configureNATS(t, natsAccount("max_file: 2MB")).ClientURL()
+		wantVerdict(t, nats.Config{URL: url, MaxBytes: 1 << 20}, "Config.AllowLoss")
+		wantNATSReplicas(t, nats.Config{URL: url, AllowLoss: true, MaxBytes: 1 << 20}, 1)
 	})
 	t.Run("a single leaf node has room for one copy", func(t *testing.T) {
 		t.Parallel()
@@ -93,7 +96,8 @@ func TestNATSReplicasFitTheCluster(t *testing.T) {
 		if natsClient(t, leaf.ClientURL()).Conn().ConnectedClusterName() == "" {
 			t.Fatal("the leaf node names no cluster")
 		}
-		roundTrip(t, wantNATSReplicas(t, nats.Config{URL: leaf.ClientURL(), MaxBytes: 1 << 20}, 1))
+		wantVerdict(t, nats.Config{URL: leaf.ClientURL(), MaxBytes: 1 << 20}, "Config.AllowLoss")
+		roundTrip(t, wantNATSReplicas(t, nats.Config{URL: leaf.ClientURL(), AllowLoss: true, MaxBytes: 1 << 20}, 1))
 	})
 	t.Run("a cluster has room for one copy", func(t *testing.T) {
 		t.Parallel()

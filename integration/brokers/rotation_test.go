@@ -154,7 +154,7 @@ func rotatingNATS(t *testing.T) rotation {
 		change: func(password string) { accepted.Store(password) },
 		open: func(n *network, hook func() string) transport.Transport {
 			login := natsgo.UserInfoHandler(func() (string, string) { return "shop", hook() })
-			return closing(t, nats.New(nats.Config{URL: url, AckWait: lease, Options: []natsgo.Option{natsgo.SetCustomDialer(n), login}}))
+			return closing(t, nats.New(nats.Config{URL: url, AllowLoss: true, AckWait: lease, Options: []natsgo.Option{natsgo.SetCustomDialer(n), login}}))
 		},
 	}
 }

@@ -64,7 +64,8 @@ func (r *removal) wantStored(t *testing.T, marker string, want int) {
 	}
 }
 
-func checkUnbind(t *testing.T, noGroup error, open func(*testing.T) unbinder) {
+// checkUnbind sends two messages while a topic is unbound. Of those, the group gets missed once it is bound again.
+func checkUnbind(t *testing.T, noGroup error, missed int, open func(*testing.T) unbinder) {
 	t.Helper()
 	for _, version := range []string{"v1", "v2", "2.1"} {
 		t.Run(version, func(t *testing.T) {
@@ -83,7 +84,7 @@ func checkUnbind(t *testing.T, noGroup error, open func(*testing.T) unbinder) {
 			time.Sleep(3 * refresh) // the receiver must not restore the topic
 			r.wantStored(t, "still unbound", 1)
 			r.bind(t)
-			r.wantStored(t, "bound again", 2)
+			r.wantStored(t, "bound again", 2+missed)
 			if h := harness.Health(t.Context(), t, r.bus); !h.OK {
 				t.Errorf("Health reports %q", h.Reasons)
 			}
@@ -93,7 +94,7 @@ func checkUnbind(t *testing.T, noGroup error, open func(*testing.T) unbinder) {
 
 func TestKafkaUnbindEndsARemovedSubscription(t *testing.T) {
 	t.Parallel()
-	checkUnbind(t, kafka.ErrNoGroup, func(t *testing.T) unbinder {
+	checkUnbind(t, kafka.ErrNoGroup, 0, func(t *testing.T) unbinder {
 		t.Helper()
 		return kafka.New(kafka.Config{Brokers: startKafka(t).ListenAddrs()[0], Topic: "all", Partitions: 1, RefreshInterval: refresh})
 	})
@@ -101,7 +102,7 @@ func TestKafkaUnbindEndsARemovedSubscription(t *testing.T) {
 
 func TestNATSUnbindEndsARemovedSubscription(t *testing.T) {
 	t.Parallel()
-	checkUnbind(t, nats.ErrNoGroup, func(t *testing.T) unbinder {
+	checkUnbind(t, nats.ErrNoGroup, 2, func(t *testing.T) unbinder {
 		t.Helper()
 		cfg, _ := natsConfig(t)
 		return nats.New(cfg)

@@ -134,7 +134,7 @@ func TestSiblingsKeepTheOrderOnEachTransport(t *testing.T) {
 		},
 		"nats": func(t *testing.T, _ string) func(*cap.Options) {
 			t.Helper()
-			return connecting(t, nats.New, nats.Config{URL: startNATS(t)})
+			return connecting(t, nats.New, nats.Config{URL: startNATS(t), AllowLoss: true})
 		},
 		"kafka": func(t *testing.T, unique string) func(*cap.Options) {
 			t.Helper()

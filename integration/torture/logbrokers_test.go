@@ -38,7 +38,7 @@ func logBrokers() []broker {
 		name: "nats", server: startNATS, listen: listenNATS, shared: true,
 		open: func(addr, via string) (transport.Transport, func() error, error) {
 			tr := nats.New(nats.Config{
-				URL: addr, AckWait: takeover, RefreshInterval: refresh, Retention: retention,
+				URL: addr, AckWait: takeover, RefreshInterval: refresh, Retention: retention, AllowLoss: true,
 				Options: []natsgo.Option{natsgo.SetCustomDialer(detour(via))},
 			})
 			return tr, tr.Close, nil
@@ -115,7 +115,7 @@ func listenKafka(tb testing.TB, addr, version string) *raw {
 
 func listenNATS(tb testing.TB, addr, version string) *raw {
 	tb.Helper()
-	tr := nats.New(nats.Config{URL: addr})
+	tr := nats.New(nats.Config{URL: addr, AllowLoss: true})
 	must(tb, tr.ForVersion(version).Check(tb.Context())) // creates the stream
 	must(tb, tr.Close())
 	conn, err := natsgo.Connect(addr)

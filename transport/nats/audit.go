@@ -46,6 +46,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		}
 	}
 	risk(cfg.Storage == jetstream.MemoryStorage, "has memory storage, so a restart loses its messages")
+	risk(cfg.PersistMode == jetstream.AsyncPersistMode, "has persist_mode async, so a crash loses the latest messages")
 	risk(cfg.Replicas < 2, "has one replica, so a power failure can lose the latest messages unless the server has sync_interval: always")
 	risk(cfg.Replicas == 2, "has two replicas, so it stops while either node is down; give it three")
 	risk(cfg.Retention == jetstream.InterestPolicy, "has interest retention, which discards messages that have no consumer yet")

@@ -15,6 +15,7 @@ import (
 // Keys of a consumer's metadata.
 const (
 	metadataPatterns = "gocap-patterns" // on a group's consumer: its patterns, as JSON
+	metadataPass     = "gocap-pass"     // on a group's consumer: its pass, as JSON
 	metadataHolder   = "gocap-holder"   // on a lock: the id of a receiver
 )
 
@@ -26,6 +27,15 @@ func isFull(err error) bool { return hasCode(err, codeServerFull, codeAccountFul
 func unsavedPatterns(cfg jetstream.ConsumerConfig) (patterns []string) {
 	_ = json.Unmarshal([]byte(cfg.Metadata[metadataPatterns]), &patterns) // usually there are none
 	return patterns
+}
+
+func setUnsavedPatterns(cfg *jetstream.ConsumerConfig, patterns []string) {
+	encoded, _ := json.Marshal(patterns) // it has only strings
+	metadata := map[string]string{metadataPatterns: string(encoded)}
+	if text, ok := cfg.Metadata[metadataPass]; ok {
+		metadata[metadataPass] = text
+	}
+	cfg.Metadata = metadata
 }
 
 // markerConfig describes a consumer of the bucket that receives nothing.

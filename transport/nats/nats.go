@@ -1,6 +1,6 @@
 // Package nats is a transport on NATS JetStream, for servers of version 2.10 or newer.
 //
-//	tr := nats.New(nats.Config{URL: "nats://localhost:4222"})
+//	tr := nats.New(nats.Config{URL: "nats://localhost:4222", AllowLoss: true}) // a single server
 //	defer tr.Close()
 //
 // Each topic is a subject of one stream, and each group a durable pull consumer. See
@@ -112,7 +112,7 @@ func (t *Transport) checkStorage(ctx context.Context, js jetstream.JetStream) er
 }
 
 // Verify implements transport.Verifier. It refuses servers older than 2.10 or without JetStream,
-// and a stream that cannot take messages.
+// and a stream that cannot take messages or, without Config.AllowLoss, can lose them.
 func (t *Transport) Verify(ctx context.Context) error {
 	return t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error {
 		if _, err := js.AccountInfo(ctx); err != nil || !t.hasStream() {
@@ -127,6 +127,9 @@ func (t *Transport) Verify(ctx context.Context) error {
 			return setupError{fmt.Errorf("stream %s has no_ack, so it confirms no message; turn that off", cfg.Name)}
 		}
 		if err := t.checkSubjects(cfg, "#"); err != nil {
+			return setupError{err}
+		}
+		if err := t.cfg.checkDurability(cfg); err != nil {
 			return setupError{err}
 		}
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -66,11 +67,15 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 func (r *reader) receiver(src transport.Source) (_ broker.Receiver[*natsgo.Msg], err error) {
 	r.puller, err = newPuller(r.js.Conn(), r.consumer, src.Window)
 	return broker.Receiver[*natsgo.Msg]{
-		Fetch: r.fetch, Decode: r.decode, Patterns: r.patterns, Ack: r.ack, Release: r.release,
-		Skip:  func(msg *natsgo.Msg) bool { return r.latest.Load().Handover.handled(msg) },
+		Fetch: r.fetch, Decode: r.decode, Skip: r.handledBefore, Patterns: r.patterns, Ack: r.ack, Release: r.release,
 		Renew: renew, RenewInterval: r.cfg.AckWait / 3,
 		Maintain: r.maintain, MaintainInterval: r.cfg.RefreshInterval,
 	}, err
+}
+
+func (r *reader) handledBefore(msg *natsgo.Msg) bool {
+	state := r.latest.Load()
+	return state.Handover.handled(msg) || state.Pass.handled(msg, r.topicOf)
 }
 
 // fetch saves the position when the group becomes idle, in case saveIfDrained has not.
@@ -84,7 +89,13 @@ func (r *reader) fetch(ctx context.Context, limit int) ([]*natsgo.Msg, error) {
 	msgs, err := r.puller.fetch(ctx, limit)
 	r.held.Add(int64(len(msgs)))
 	r.busy = r.busy || len(msgs) > 0
-	return msgs, err
+	if err == nil && slices.ContainsFunc(msgs, r.wentBack) { // the new state says what to skip
+		err = broker.Within(ctx, func(ctx context.Context) error { return r.checkpoint(ctx) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	return msgs, nil
 }
 
 // maxDrains limits the checkpoints in a RefreshInterval of a group that keeps catching up.

@@ -188,8 +188,7 @@ func (g *group) positions(ctx context.Context, stream jetstream.Stream) (all []p
 			state.Acked = 0
 		}
 		if c := consumers[durable]; c != nil { // on a full server, it is ahead of the state
-			state.Patterns = broker.Union(state.Patterns, unsavedPatterns(c.Config))
-			state.Acked = max(state.Acked, ackedThrough(c))
+			state.follow(c)
 			delete(consumers, durable)
 		}
 		all = append(all, g.groupPosition(state.Patterns, state.Acked))

@@ -3,7 +3,6 @@ package nats
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,7 +20,8 @@ var ErrNoGroup = errors.New("the group has no recorded subscriptions; its name i
 // adds topics, so call it after the last instance with such a subscription has stopped; a running one
 // adds the topic again. The group is the full name ("billing.v1"), and each topic is the pattern of
 // a subscription. An unknown topic is ignored, and an unknown group returns ErrNoGroup. It refuses
-// to remove the group's last topic in a stream.
+// to remove the group's last topic in a stream. A topic that is added again gets the stored messages that
+// the group has missed, as in Declare.
 func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
 	defer cancel()
@@ -52,6 +52,14 @@ func (t *Transport) unbind(ctx context.Context, js jetstream.JetStream, src tran
 		if len(state.Patterns) == 0 {
 			return setupError{ErrNoGroup}
 		}
+		if err := g.advance(ctx, state, 0); err != nil {
+			return err
+		}
+		info, err := stream.Info(ctx)
+		if err != nil {
+			return err
+		}
+		state.markHandled(info) // in case a topic is added again
 		state.Patterns = slices.DeleteFunc(state.Patterns, isRemoved)
 		if len(state.Patterns) == 0 { // a consumer without a filter gets every subject
 			return setupError{fmt.Errorf("group %s would have no topic left in stream %s; remove the group instead, see docs/nats.md#layout", g.name, t.cfg.Stream)}
@@ -74,16 +82,14 @@ func (g *group) removeUnsaved(ctx context.Context, isRemoved func(pattern string
 	if !slices.ContainsFunc(patterns, isRemoved) {
 		return nil
 	}
-	encoded, _ := json.Marshal(slices.DeleteFunc(patterns, isRemoved)) // it has only strings
-	cfg.Metadata = map[string]string{metadataPatterns: string(encoded)}
+	setUnsavedPatterns(&cfg, slices.DeleteFunc(patterns, isRemoved))
 	_, err = g.js.UpdateConsumer(ctx, g.cfg.Stream, cfg)
 	return err
 }
 
 // remembered returns the patterns that this instance adds to a saved state, which may have lost them.
-func (g *group) remembered(saved *groupState) []string {
-	latest := g.latest.Load()
-	if saved.Unbound != "" && saved.Unbound != latest.Unbound {
+func (g *group) remembered(latest, saved *groupState) []string {
+	if len(latest.Patterns) > 0 && saved.Unbound != "" && saved.Unbound != latest.Unbound {
 		return g.own
 	}
 	return latest.Patterns

@@ -123,7 +123,7 @@ func openNATS(ctx context.Context, s *site) (b logBroker, _ error) {
 	}
 	s.later(func(context.Context) error { conn.Close(); return nil })
 	js, err := jetstream.New(conn)
-	b.gocap = nats.New(nats.Config{URL: url})
+	b.gocap = nats.New(nats.Config{URL: url, AllowLoss: true})
 	b.watermillTopic = subject
 	b.send = func(_ context.Context, lines []line) func() error {
 		futures := make([]jetstream.PubAckFuture, len(lines))

@@ -48,7 +48,7 @@ func distantNATS(_ context.Context, s *site) (transport.Transport, error) {
 		return nil, err
 	}
 	url, err = s.delayed(url, "4222", roundTrip)
-	tr := nats.New(nats.Config{URL: url, AllowAtomic: true})
+	tr := nats.New(nats.Config{URL: url, AllowLoss: true, AllowAtomic: true})
 	s.closeLater(tr)
 	return tr, err
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -29,7 +30,12 @@ func (f Features) OpenTransport(b service.Broker) service.Transport {
 	case "kafka":
 		return kafka.New(kafka.Config{Brokers: b.Address, Topic: b.Shared, Partitions: 2, SessionTimeout: service.Lease, RefreshInterval: refresh})
 	case "nats":
-		return nats.New(nats.Config{URL: b.Address, AckWait: service.Lease, RefreshInterval: refresh})
+		cfg := nats.Config{URL: b.Address, AckWait: service.Lease, RefreshInterval: refresh}
+		// The single server needs this field, which the first releases lack.
+		if allowLoss := reflect.ValueOf(&cfg).Elem().FieldByName("AllowLoss"); allowLoss.IsValid() {
+			allowLoss.SetBool(true)
+		}
+		return nats.New(cfg)
 	case "redis":
 		return redis.New(redis.Config{URL: b.Address, Stream: b.Shared, Lease: service.Lease, RefreshInterval: refresh})
 	}

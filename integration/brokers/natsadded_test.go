@@ -1,0 +1,228 @@
+package brokers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
+	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/nats"
+)
+
+// natsGroup runs receivers of one group without an inbox, which would hide repeats.
+type natsGroup struct {
+	t       *testing.T
+	cfg     nats.Config
+	sender  *nats.Transport
+	ordered bool
+	seen    harness.Journal
+}
+
+func newNATSGroup(t *testing.T, cfg nats.Config, ordered bool) *natsGroup {
+	t.Helper()
+	sender := nats.New(cfg)
+	closing(t, sender)
+	return &natsGroup{t: t, cfg: cfg, sender: sender, ordered: ordered}
+}
+
+// start declares the topics and receives until stop is called.
+func (g *natsGroup) start(topics ...string) (stop func()) {
+	tr := closing(g.t, nats.New(g.cfg))
+	src := transport.Source{Group: "g.v1", Topics: topics, Ordered: g.ordered, Window: 5}
+	testwait.Eventually(g.t, "the group is declared", func() bool { return tr.Declare(g.t.Context(), src) == nil })
+	ctx, cancel := context.WithCancel(g.t.Context())
+	var receiver sync.WaitGroup
+	receiver.Go(func() {
+		for ctx.Err() == nil {
+			_ = tr.Receive(ctx, src, g.record) // it ends when another instance replaces the consumer
+		}
+	})
+	stop = func() { cancel(); receiver.Wait() }
+	g.t.Cleanup(stop)
+	return stop
+}
+
+func (g *natsGroup) record(_ context.Context, batch []transport.Delivery) {
+	for _, d := range batch {
+		text, _ := strconv.Unquote(string(d.Message().Body))
+		g.seen.Add(text)
+		_ = d.Ack()
+	}
+}
+
+// want waits until the group has acknowledged all its messages, and compares those that it has had.
+func (g *natsGroup) want(texts ...string) {
+	g.t.Helper()
+	g.seen.WaitFor(g.t, texts)
+	testwait.Eventually(g.t, "the group has no backlog", func() bool {
+		n, err := g.sender.Backlog(g.t.Context(), transport.Source{Group: "g.v1"})
+		return err == nil && n == 0
+	})
+	g.seen.Exactly(g.t, texts)
+	if got := g.seen.Entries(); g.ordered && !slices.Equal(got, texts) {
+		g.t.Errorf("got %q, want %q", got, texts)
+	}
+}
+
+// sendAlternately sends 20 messages to each of two topics.
+func (g *natsGroup) sendAlternately(added, known string) (ofAdded, ofKnown []string) {
+	for i := range 20 {
+		ofAdded = append(ofAdded, fmt.Sprint(added, i))
+		ofKnown = append(ofKnown, fmt.Sprint(known, i))
+		send(g.t, g.sender, added, ofAdded[i])
+		send(g.t, g.sender, known, ofKnown[i])
+	}
+	return ofAdded, ofKnown
+}
+
+func TestNATSAddedTopicGetsItsStoredMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		pattern          string // matches order.placed
+		ordered, rolling bool
+	}{
+		"after a stop":                   {"order.placed", false, false},
+		"after a stop, ordered":          {"order.placed", true, false},
+		"beside an old instance":         {"order.placed", false, true},
+		"beside an old ordered instance": {"order.placed", true, true},
+		"with the same filters":          {"order.#.placed", true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg, _ := natsConfig(t)
+			cfg.RefreshInterval = time.Hour // an old instance must notice the change by itself
+			g := newNATSGroup(t, cfg, c.ordered)
+			stop := g.start(c.pattern)
+			paid, placed := g.sendAlternately("order.paid", "order.placed")
+			g.want(placed...)
+			if !c.rolling {
+				stop()
+			}
+			g.start(c.pattern, "order.paid")
+			send(t, g.sender, "order.placed", "later")
+			g.want(slices.Concat(placed, paid, []string{"later"})...)
+		})
+	}
+}
+
+func TestNATSGroupGetsEachMessageOnceAcrossChangesOfItsTopics(t *testing.T) {
+	t.Parallel()
+	cfg, _ := natsConfig(t)
+	g := newNATSGroup(t, cfg, true)
+	stop := g.start("a")
+	send(t, g.sender, "c", "c1")
+	b, a := g.sendAlternately("b", "a")
+	g.want(a...)
+	stop()
+
+	// The second topic is added before the group has read the first.
+	declare(t, g.sender, "g", "b")
+	stop = g.start("a", "b", "c")
+	want := slices.Concat(a, []string{"c1"}, b)
+	g.want(want...)
+	stop()
+
+	harness.Must(t, g.sender.Unbind(t.Context(), "g.v1", "b"))
+	stop = g.start("a", "c")
+	send(t, g.sender, "b", "while removed")
+	send(t, g.sender, "a", "a20")
+	want = append(want, "a20")
+	g.want(want...)
+	stop()
+
+	g.start("#")
+	g.want(append(want, "while removed")...)
+}
+
+func TestNATSNewStreamIsNotSkippedAfterAnAddedTopic(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	g := newNATSGroup(t, cfg, true)
+	stop := g.start("a")
+	b, a := g.sendAlternately("b", "a")
+	g.want(a...)
+	stop()
+	g.start("a", "b")
+	want := slices.Concat(a, b)
+	g.want(want...)
+	harness.Must(t, js.DeleteStream(t.Context(), "gocap"))
+	send(t, g.sender, "a", "first of the new stream")
+	g.want(append(want, "first of the new stream")...)
+}
+
+func TestNATSAddedTopicKeepsThePositionOnAStreamOfOthers(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}})
+	harness.Must(t, err)
+	g := newNATSGroup(t, cfg, true)
+	stop := g.start("a")
+	_, a := g.sendAlternately("b", "a")
+	g.want(a...)
+	stop()
+	g.start("a", "b")
+	send(t, g.sender, "b", "later")
+	g.want(append(a, "later")...)
+}
+
+func TestNATSAddedTopicOnARestrictedServer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const mayNotGet = `authorization { users: [{user: app, password: p, permissions: {publish: {deny: "$JS.API.STREAM.MSG.GET.gocap"}}}] }
+		no_auth_user: app`
+	for name, open := range map[string]func(*testing.T) string{
+		"without a permission": func(t *testing.T) string { t.Helper(); return configureNATS(t, mayNotGet).ClientURL() },
+		"full": func(t *testing.T) string {
+			t.Helper()
+			return configureNATS(t, "jetstream { max_file_store: 100000 }").ClientURL()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			g := newNATSGroup(t, nats.Config{URL: open(t), AllowLoss: true, RefreshInterval: refresh, AckWait: 2 * time.Second}, true)
+			stop := g.start("a")
+			b, a := g.sendAlternately("b", "a")
+			g.want(a...)
+			stop()
+			if name == "full" {
+				fillNATS(t, natsClient(t, g.cfg.URL))
+			}
+			stop = g.start("a", "b")
+			g.want(slices.Concat(a, b)...)
+			stop()
+			g.start("a", "b")
+			g.want(slices.Concat(a, b)...)
+		})
+	}
+}
+
+func fillNATS(t *testing.T, js jetstream.JetStream) {
+	t.Helper()
+	for {
+		_, err := js.Publish(t.Context(), "gocap.filler", nil)
+		if _, refused := errors.AsType[*jetstream.APIError](err); refused {
+			return
+		}
+		harness.Must(t, err)
+	}
+}
+
+func TestNATSAddedTopicInACluster(t *testing.T) {
+	t.Parallel()
+	g := newNATSGroup(t, nats.Config{URL: startNATSCluster(t).url(), RefreshInterval: refresh}, true)
+	g.start("a")
+	b, a := g.sendAlternately("b", "a")
+	g.want(a...)
+	g.start("a", "b")
+	g.want(slices.Concat(a, b)...)
+}

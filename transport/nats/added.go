@@ -1,0 +1,154 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// A consumer has one position for all its subjects, so it has gone past the stored messages of a topic that is
+// added later. The group then begins a new pass: it replaces its consumer with one that starts at the first of
+// those messages, and skips what it has acknowledged before. It does so even if there are none, because the old
+// consumer could go past one until its filters have changed.
+
+// pass is one reading of the stream by a group.
+type pass struct {
+	Number int `json:"number,omitempty"`
+	// Acked is, for each pattern of an earlier pass, a sequence up to which its messages are acknowledged.
+	Acked map[string]uint64 `json:"acked,omitempty"`
+	// Until is the time of the stream's last message, in Unix nanoseconds. A later message with
+	// such a sequence belongs to a stream that was created again.
+	Until int64 `json:"until,omitempty"`
+}
+
+func passOf(cfg jetstream.ConsumerConfig) (p pass) {
+	_ = json.Unmarshal([]byte(cfg.Metadata[metadataPass]), &p) // the first pass has none
+	return p
+}
+
+// metadata returns what a consumer records of its pass. The size of metadata is limited, so it has the
+// patterns only if a full server has kept them out of the saved state.
+func (p pass) metadata(saved pass) map[string]string {
+	if p.Number == 0 {
+		return nil
+	}
+	if p.Number == saved.Number {
+		return map[string]string{metadataPass: `{"number":` + strconv.Itoa(p.Number) + `}`}
+	}
+	encoded, _ := json.Marshal(p) // it has only strings and numbers
+	return map[string]string{metadataPass: string(encoded)}
+}
+
+// handled reports whether an earlier pass has acknowledged a message.
+func (p pass) handled(msg *natsgo.Msg, topicOf func(subject string) string) bool {
+	if len(p.Acked) == 0 {
+		return false
+	}
+	meta, err := msg.Metadata()
+	if err != nil || meta.Timestamp.UnixNano() > p.Until {
+		return false
+	}
+	topic := topicOf(msg.Subject)
+	for pattern, acked := range p.Acked {
+		if meta.Sequence.Stream <= acked && transport.Match(pattern, topic) {
+			return true
+		}
+	}
+	return false
+}
+
+// follow adds what the group's consumer knows to the state. It reports false, and takes no position,
+// if the consumer belongs to an earlier pass.
+func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
+	s.Patterns = broker.Union(s.Patterns, unsavedPatterns(c.Config))
+	its := passOf(c.Config)
+	if its.Number < s.Pass.Number {
+		return false
+	}
+	if its.Number > s.Pass.Number { // a full server has not saved it
+		s.Pass = its
+		s.Acked = max(c.Config.OptStartSeq, 1) - 1
+	}
+	s.Acked = max(s.Acked, ackedThrough(c))
+	return true
+}
+
+// markHandled makes later passes skip the acknowledged messages of the group's patterns. The stream must
+// have been read after the group's position.
+func (s *groupState) markHandled(stream *jetstream.StreamInfo) {
+	acked := map[string]uint64{}
+	maps.Copy(acked, s.Pass.Acked)
+	for _, pattern := range s.Patterns {
+		acked[pattern] = max(acked[pattern], s.Acked)
+	}
+	s.Pass.Acked = acked
+	s.Pass.Until = max(0, stream.State.LastTime.UnixNano())
+}
+
+// addPatterns adds patterns to a state that is up to date, and begins a new pass if one of them is new. On a
+// stream of others, the old messages of a topic may have been handled elsewhere, so the group keeps its position.
+func (g *group) addPatterns(ctx context.Context, state *groupState, patterns []string) error {
+	added := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+		_, known := slices.BinarySearch(state.Patterns, pattern)
+		return known
+	})
+	if len(added) > 0 && len(state.Patterns) > 0 && g.streamConfig.Load().Metadata[metadataID] != "" {
+		if err := g.beginPass(ctx, state, added); err != nil {
+			return err
+		}
+	}
+	state.Patterns = broker.Union(state.Patterns, added)
+	return nil
+}
+
+func (g *group) beginPass(ctx context.Context, state *groupState, added []string) error {
+	stream, err := g.ensureStream(ctx, g.js)
+	if err != nil {
+		return err
+	}
+	start, err := g.sequenceBeforeFirst(ctx, stream.CachedInfo().State, added)
+	if err != nil {
+		return err
+	}
+	state.markHandled(stream.CachedInfo())
+	state.Pass.Number++
+	state.Acked = min(state.Acked, start)
+	state.Checked = min(state.Checked, start)
+	return nil
+}
+
+// sequenceBeforeFirst returns a sequence up to which the stream has no message of the patterns.
+func (g *group) sequenceBeforeFirst(ctx context.Context, log jetstream.StreamState, patterns []string) (uint64, error) {
+	get := "STREAM.MSG.GET." + g.cfg.Stream
+	if isDenied(checkPermission(ctx, g.js.Conn(), jetstream.DefaultAPIPrefix+get)) {
+		return max(log.FirstSeq, 1) - 1, nil
+	}
+	before := log.LastSeq
+	for _, filter := range limitFilters(g.filters(patterns...)) {
+		var first struct{ Message struct{ Seq uint64 } }
+		err := request(ctx, g.js, get, fmt.Appendf(nil, `{"seq":1,"next_by_subj":%q}`, filter), &first)
+		if hasCode(err, jetstream.JSErrCodeMessageNotFound) {
+			continue
+		}
+		if err != nil {
+			return 0, err
+		}
+		before = min(before, first.Message.Seq-1)
+	}
+	return before, nil
+}
+
+// wentBack reports whether a message lies before the group's position, as it does once another instance has begun a pass.
+func (g *group) wentBack(msg *natsgo.Msg) bool {
+	meta, err := msg.Metadata()
+	return err == nil && meta.Sequence.Stream <= g.latest.Load().Acked
+}
