@@ -58,6 +58,7 @@ func TestConformance(t *testing.T) {
 				},
 				Serial:      strings.HasPrefix(l.name, "pulsar"), // the groups of several cases overload its admin API
 				SurvivesCut: l.name != "nats" && !strings.HasPrefix(l.name, "pulsar"),
+				GoesBack:    l.name == "nats",
 				OmitTopic:   func(topic string) bool { return l.name == "kafka" && topic == "a_b.c" }, // collides with a.b.c
 			}.Run(t)
 		})

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -142,6 +143,42 @@ func TestNATSGroupGetsEachMessageOnceAcrossChangesOfItsTopics(t *testing.T) {
 
 	g.start("#")
 	g.want(append(want, "while removed")...)
+}
+
+// The message is sent after the new instance has found none, and before it has saved its topic.
+func TestNATSAddedTopicGetsAMessageThatIsSentMeanwhile(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	g := newNATSGroup(t, cfg, false)
+	declare(t, g.sender, "g", "a")
+	var once sync.Once
+	writing := make(chan struct{})
+	proceed := make(chan struct{})
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(bucketGate(func() {
+		once.Do(func() {
+			close(writing)
+			select {
+			case <-proceed:
+			case <-t.Context().Done():
+			}
+		})
+	}))}
+	late, declared := closing(t, nats.New(cfg)), make(chan error, 1)
+	go func() { declared <- late.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"b"}}) }()
+	testwait.Receive(t, "the instance writes its topic", writing)
+	send(t, g.sender, "b", "meanwhile")
+	send(t, g.sender, "a", "passes it")
+	stream, err := js.Stream(t.Context(), "gocap")
+	harness.Must(t, err)
+	consumer, err := stream.Consumer(t.Context(), <-stream.ConsumerNames(t.Context()).Name())
+	harness.Must(t, err)
+	passing, err := consumer.Next(jetstream.FetchMaxWait(testwait.Timeout))
+	harness.Must(t, err)
+	harness.Must(t, passing.DoubleAck(t.Context()))
+	close(proceed)
+	harness.Must(t, testwait.Receive(t, "the topic is declared", declared))
+	g.start("a", "b")
+	g.want("meanwhile")
 }
 
 func TestNATSNewStreamIsNotSkippedAfterAnAddedTopic(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 
 // A consumer has one position for all its subjects, so it has gone past the stored messages of a topic that is
 // added later. The group then begins a new pass: it replaces its consumer with one that starts at the first of
-// those messages, and skips what it has acknowledged before. It does so even if there are none, because the old
-// consumer could go past one until its filters have changed.
+// those messages, and skips what it has acknowledged before. If there are none, the consumer stays, so that running
+// receivers keep their messages. It can still go past one until its filters have changed, so the group looks again then.
 
 // pass is one reading of the stream by a group.
 type pass struct {
@@ -82,47 +82,60 @@ func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
 	return true
 }
 
-// markHandled makes later passes skip the acknowledged messages of the group's patterns. The stream must
-// have been read after the group's position.
+// markHandled makes later passes skip the acknowledged messages of the group's patterns, except those that were just
+// added. The stream must have been read after the group's position.
 func (s *groupState) markHandled(stream *jetstream.StreamInfo) {
 	acked := map[string]uint64{}
 	maps.Copy(acked, s.Pass.Acked)
 	for _, pattern := range s.Patterns {
-		acked[pattern] = max(acked[pattern], s.Acked)
+		if !slices.Contains(s.Added, pattern) {
+			acked[pattern] = max(acked[pattern], s.Acked)
+		}
 	}
 	s.Pass.Acked = acked
 	s.Pass.Until = max(0, stream.State.LastTime.UnixNano())
 }
 
-// addPatterns adds patterns to a state that is up to date, and begins a new pass if one of them is new. On a
-// stream of others, the old messages of a topic may have been handled elsewhere, so the group keeps its position.
-func (g *group) addPatterns(ctx context.Context, state *groupState, patterns []string) error {
-	added := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+// addPatterns adds patterns to a state that is up to date, and begins a new pass if the group has missed messages
+// of them. consumer is nil if the current pass has none. On a stream of others, the old messages of a topic may
+// have been handled elsewhere, so the group keeps its position.
+func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *jetstream.ConsumerInfo, patterns []string) error {
+	fresh := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
 		_, known := slices.BinarySearch(state.Patterns, pattern)
 		return known
 	})
-	if len(added) > 0 && len(state.Patterns) > 0 && g.streamConfig.Load().Metadata[metadataID] != "" {
-		if err := g.beginPass(ctx, state, added); err != nil {
-			return err
-		}
+	if len(state.Patterns) > 0 && g.streamConfig.Load().Metadata[metadataID] != "" {
+		state.Added = broker.Union(state.Added, fresh)
 	}
-	state.Patterns = broker.Union(state.Patterns, added)
-	return nil
-}
-
-func (g *group) beginPass(ctx context.Context, state *groupState, added []string) error {
+	state.Patterns = broker.Union(state.Patterns, fresh)
+	if len(state.Added) == 0 {
+		return nil
+	}
 	stream, err := g.ensureStream(ctx, g.js)
 	if err != nil {
 		return err
 	}
-	start, err := g.sequenceBeforeFirst(ctx, stream.CachedInfo().State, added)
+	log := stream.CachedInfo().State
+	start, err := g.sequenceBeforeFirst(ctx, log, state.Added)
 	if err != nil {
 		return err
 	}
-	state.markHandled(stream.CachedInfo())
-	state.Pass.Number++
-	state.Acked = min(state.Acked, start)
-	state.Checked = min(state.Checked, start)
+	// Until the patterns are saved and the consumer has their filters, it may go past any message.
+	reads := len(fresh) == 0 && consumer != nil && len(uncovered(filtersOf(consumer), g.filters(state.Added...))) == 0
+	reached := log.LastSeq
+	if reads {
+		reached = max(state.Acked, consumer.Delivered.Stream)
+	}
+	missed := start < reached
+	if missed {
+		state.markHandled(stream.CachedInfo())
+		state.Pass.Number++
+		state.Acked = min(state.Acked, start)
+		state.Checked = min(state.Checked, start)
+	}
+	if missed || reads {
+		state.Added = nil
+	}
 	return nil
 }
 

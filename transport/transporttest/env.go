@@ -25,6 +25,7 @@ type env struct {
 	cut  func() // see Suite.Cut
 
 	omitTopic func(string) bool // see Suite.OmitTopic
+	goesBack  bool              // see Suite.GoesBack
 
 	probes sync.Map // group and id to chan struct{}, closed when the group gets it
 }

@@ -91,6 +91,9 @@ func (e *env) prepareSource(src transport.Source) *receiver {
 func (r *receiver) run() {
 	ctx, cancel := context.WithCancel(r.e.Context())
 	r.stopf = cancel
+	if d, ok := transport.As[transport.Declarer](r.e.tr); ok && r.e.goesBack {
+		_ = d.Declare(ctx, r.src) // Receive meets the same error
+	}
 	go func() {
 		defer close(r.done)
 		r.err = r.e.tr.Receive(ctx, r.src, r.deliver)

@@ -33,6 +33,9 @@ type Suite struct {
 	// SurvivesCut means that deliveries stay valid while the client reconnects. The cases
 	// that expect a redelivery after Cut are omitted.
 	SurvivesCut bool
+	// GoesBack means that a group goes back for the stored messages of a topic that is added to it, which
+	// ends its receivers. Each receiver's topics are then declared before anything is sent to them.
+	GoesBack bool
 	// OmitTopic, if set, excludes unusual topics that the broker refuses only in combination.
 	// Topics that a transport.Validator refuses are always excluded.
 	OmitTopic func(topic string) bool
@@ -68,6 +71,7 @@ func (s Suite) Run(t *testing.T) {
 			}
 			tr := s.Open(t)
 			c.omitTopic = s.OmitTopic
+			c.goesBack = s.GoesBack
 			c.check(t, tr, s.Wait, func() { s.Cut(t, tr) })
 		})
 	}
@@ -95,6 +99,7 @@ type testCase struct {
 
 	losesDeliveries bool // see Suite.SurvivesCut
 	omitTopic       func(string) bool
+	goesBack        bool
 }
 
 // check runs the case and prints, if it failed, what the contract says.
@@ -108,6 +113,7 @@ func (c testCase) check(tb reporter, tr transport.Transport, wait time.Duration,
 	e := newEnv(tb, tr, wait)
 	e.cut = cut
 	e.omitTopic = c.omitTopic
+	e.goesBack = c.goesBack
 	c.run(e)
 }
 
