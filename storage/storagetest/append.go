@@ -194,7 +194,9 @@ func appendOtherTenant(e *env) {
 		`{"a":"b","tenant":"acme 2"}`:             storage.ErrOtherTenant,
 		`{"former-tenant":"acme","tenant":"\"a"}`: storage.ErrOtherTenant,
 	} {
-		committed, own, after := with(e.message(m), stored), with(e.message(m), stored), e.message(m)
+		committed := with(e.message(m), stored)
+		own := with(e.message(m), stored)
+		after := e.message(m)
 		e.publish(committed)
 		tx := e.begin()
 		e.must(tx.Append(e.op(), own), "append")

@@ -198,12 +198,15 @@ func purgeCentury(e *env) {
 
 func purgeNeeded(e *env) {
 	m := e.join(storage.Outbox)
-	recs := e.messages(5, m)
-	needed, unneeded, failed, plain, unexpired := recs[0], recs[1], recs[2], recs[3], recs[4]
+	needed := e.message(m)
+	unneeded := e.message(m)
+	failed := e.message(m)
+	plain := e.message(m)
+	unexpired := e.message(m)
 	for _, rec := range []*storage.Record{needed, unneeded, failed, unexpired} {
 		rec.Headers = append(rec.Headers, '\n')
 	}
-	e.publish(recs...)
+	e.publish(needed, unneeded, failed, plain, unexpired)
 	soon := func(rec *storage.Record, kind storage.OutcomeKind) storage.Outcome {
 		return storage.Outcome{ID: rec.ID, Kind: kind, After: time.Millisecond}
 	}
