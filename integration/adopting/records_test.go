@@ -38,7 +38,7 @@ func forward(ctx context.Context, m *cap.Message, topic string) error {
 		opts = append(opts, cap.WithTombstone())
 	}
 	for name, value := range m.Headers {
-		if !strings.HasPrefix(name, "cap-") && !strings.Contains(value, "\x00") {
+		if !strings.HasPrefix(name, "cap-") {
 			opts = append(opts, cap.WithHeader(name, value))
 		}
 	}
