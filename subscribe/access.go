@@ -18,6 +18,16 @@ func (libraryAccess) Use(r *Registry) (subs []Subscription, release func(), err 
 	return r.use()
 }
 
+// Capture returns the subscriptions that are added to r while f runs. r does not get them.
+func (libraryAccess) Capture(r *Registry, f func()) []Subscription {
+	captured := &Registry{}
+	r.divert(captured)
+	defer r.divert(nil)
+	f()
+	subs, _, _ := captured.use() // nobody else can have locked it
+	return subs
+}
+
 // Compile sets the routes and the hooks of cfg, or returns an error that names every invalid subscription.
 func (libraryAccess) Compile(cfg *consumer.Config, subs []Subscription, middleware []Middleware, trace *Trace) (err error) {
 	cfg.Trace = trace.internal()

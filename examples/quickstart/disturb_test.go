@@ -8,10 +8,9 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/subscribe"
 )
 
-//nolint:paralleltest // it uses the default registry and the default bus
+//nolint:paralleltest // it uses the default bus
 func TestTablesStayInStepUnderDisturbances(t *testing.T) {
 	captest.Disturb(t, func(t *testing.T) {
 		t.Helper()
@@ -21,13 +20,13 @@ func TestTablesStayInStepUnderDisturbances(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = store.Close() })
 		db := store.DB()
-		subscribe.Default = &subscribe.Registry{} // each run registers the handlers for its own database
-		subscribeCoupon(store.ContextDB())
-		subscribeFiles(db)
-		bus := captest.NewWith(t, func(o *cap.Options) {
-			o.Storage = store
-			o.Registry = nil
+		handlers := captest.Registered(func() {
+			subscribeCoupon(store.ContextDB())
+			subscribeFiles(db)
 		})
+		bus := captest.NewWith(t, func(o *cap.Options) { o.Storage = store }, handlers...)
+		cap.SetDefault(bus) // the shop calls cap.Publish
+		t.Cleanup(func() { cap.SetDefault(nil) })
 
 		products := shop{db}
 		tea, first := products.add(t.Context(), "Tea")

@@ -89,7 +89,7 @@ func forwardKafkaRecords(t *testing.T, option func(*cap.Options)) {
 				{Key: "n", Value: []byte("repeated")},
 				{Key: "n", Value: []byte(n)},
 				{Key: "null"},
-				{Key: "binary", Value: []byte{'a', 0xff}},
+				{Key: "binary", Value: []byte{'a', 0xff, 0}},
 				{Key: "cap-msg-id", Value: []byte(n)},
 				{Key: "cap-tombstone", Value: []byte(n + " true")},
 			}}
@@ -122,7 +122,7 @@ func forwardKafkaRecords(t *testing.T, option func(*cap.Options)) {
 			if got.Key != nil && int(got.Partition) != kgo.StickyKeyPartitioner(nil).ForTopic(out).Partition(want, 2) {
 				t.Errorf("key %q is in partition %d", got.Key, got.Partition)
 			}
-			if !got.Timestamp.After(then) || len(headers) != len(got.Headers) || headers["null"] == nil || string(headers["binary"]) != "a\ufffd" {
+			if !got.Timestamp.After(then) || len(headers) != len(got.Headers) || headers["null"] == nil || string(headers["binary"]) != "a\xff\x00" {
 				t.Errorf("the guide lists other changes: %s, %q", got.Timestamp, got.Headers)
 			}
 		}

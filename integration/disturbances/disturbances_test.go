@@ -42,6 +42,7 @@ func scenarios() map[string]scenario {
 		"external call":  {externalCall, []string{`runs twice for message 1 of topic "pay"`, "idempotency key"}},
 		"publish":        {publishInBatch, []string{"runs twice", "cap.NoTx"}},
 		"write":          {write, []string{"runs twice", "ContextDB"}},
+		"mongodb":        {mongoWrite, []string{"runs twice", "wrap the handler in mongodb.Handle"}},
 		"other group":    {otherGroup, []string{`group "billing") is handled after`, "Groups do not wait"}},
 		"blocked write":  {blockedWrite, []string{"writes outside its open inbox transaction"}},
 	}
@@ -52,6 +53,7 @@ func TestCorrectedCodePasses(t *testing.T) {
 	for name, s := range scenarios() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			needServerOf(t, name)
 			captest.Disturb(t, func(t *testing.T) {
 				t.Helper()
 				s.test(t, os.Getenv(mistakeVariable) != name)
@@ -66,6 +68,7 @@ func TestMistakesAreFound(t *testing.T) {
 	for name, s := range scenarios() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			needServerOf(t, name)
 			fail := func(pattern string, env ...string) string {
 				child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run="+pattern) //nolint:gosec // this test binary
 				child.Env = slices.Concat(os.Environ(), env, []string{mistakeVariable + "=" + name})

@@ -172,9 +172,7 @@ func stopQuietly(t *testing.T, store *gormstore.Store, change func(*cap.Options)
 	harness.WaitIdle(t, store.DB())
 	j.Exactly(t, want)
 	for line := range strings.Lines(log.String()) {
-		// The bus is its group's only instance, so it must warn if it leaves messages in the inbox.
-		expected := harness.IsCrashWarning(line) || strings.Contains(line, "the last instance of a group stops")
-		if strings.Contains(line, "level=ERROR") || strings.Contains(line, "level=WARN") && !expected {
+		if strings.Contains(line, "level=ERROR") || strings.Contains(line, "level=WARN") && !harness.IsCrashWarning(line) {
 			t.Error(line)
 		}
 	}

@@ -55,7 +55,8 @@ func replay(t *testing.T, kind string, changes *strings.Replacer) {
 	examplelog.Check(t, &s.log, "no price for sofa")
 	text, err := os.ReadFile(root + "/docs/getting-started.md")
 	harness.Must(t, err)
-	page := strings.ReplaceAll(changes.Replace(string(text)), "localhost:8080", s.addr)
+	isolation := strings.NewReplacer("localhost:8080", s.addr, "DefaultGroupName:", "Version: "+strconv.Quote(s.version)+", DefaultGroupName:")
+	page := isolation.Replace(changes.Replace(string(text)))
 
 	s.build("gocap", "./cmd/gocap")
 	saveSources(t, page, s.dir)
@@ -162,6 +163,7 @@ type shell struct {
 	dir, addr string
 	env       []string
 	billingDB string
+	version   string
 	queue     string
 	broker    *amqp091.Connection
 	log       harness.LogBuffer
@@ -183,9 +185,9 @@ func newShell(t *testing.T, kind string) *shell {
 	url, version := testenv.RabbitMQ(t), "t"+cap.NewID()[24:]
 	s := &shell{
 		t: t, dir: t.TempDir(), addr: "127.0.0.1:" + strconv.Itoa(testenv.FreePort(t)),
-		billingDB: newDatabase(t, kind), queue: "billing." + version,
+		billingDB: newDatabase(t, kind), version: version, queue: "billing." + version,
 	}
-	s.env = []string{"ORDERS_DB=" + newDatabase(t, kind), "BILLING_DB=" + s.billingDB, "AMQP_URL=" + url, "CAP_VERSION=" + version}
+	s.env = []string{"ORDERS_DB=" + newDatabase(t, kind), "BILLING_DB=" + s.billingDB, "AMQP_URL=" + url}
 
 	var err error
 	s.broker, err = amqp091.Dial(url)

@@ -81,7 +81,7 @@ func (r *Reporter) sampleBlockages(ctx context.Context) {
 	r.blockages = all
 	r.counted = time.Now()
 	for _, b := range all {
-		r.log.Error(ctx, "messages wait behind a topic that has no subscriber; "+blockageRemedy, b.Topic,
+		r.log.Error(ctx, unroutable.BlockageLog+"; "+blockageRemedy, b.Topic,
 			slog.String("topic", b.Topic), slog.String("waiting", b.Amount().String()))
 	}
 }

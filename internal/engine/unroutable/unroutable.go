@@ -14,6 +14,12 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
+// These begin the lines of the log about a topic without a subscriber.
+const (
+	KeptLog     = "message is unroutable; kept in the outbox for retry"
+	BlockageLog = "messages wait behind a topic that has no subscriber"
+)
+
 // These limits bound the memory, and the rows that one count reads.
 const maxKeys, maxRows = 500, 5000
 

@@ -114,7 +114,7 @@ func table() []row {
 		},
 		{
 			pkg:  "cap/captest",
-			ours: library("internal/message/contract", ".", "cap", "operator", "storage/memstore", "transport/memqueue"),
+			ours: library("internal/message/contract", "internal/engine/unroutable", ".", "cap", "operator", "storage/memstore", "transport/memqueue"),
 		},
 
 		{
