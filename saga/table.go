@@ -31,6 +31,7 @@ func (table) Prepare(ctx context.Context) error {
 func (table) Run(ctx context.Context) {
 	s := sessionOf(ctx)
 	o := s.bus.Options()
+	var rounds backoff.Rounds
 	for {
 		_, err := purge.All(ctx, o.CollectorBatchSize, func(ctx context.Context, limit int) (int, error) {
 			ctx, cancel := context.WithTimeout(ctx, storageTimeout)
@@ -40,7 +41,7 @@ func (table) Run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			o.Logger.LogAttrs(ctx, slog.LevelWarn, "deleting expired sagas failed; retrying", slog.Any("err", err))
 		}
-		if !backoff.Sleep(ctx, o.CollectorCleaningInterval) {
+		if !backoff.Sleep(ctx, rounds.Next(err, o.CollectorCleaningInterval)) {
 			return
 		}
 	}

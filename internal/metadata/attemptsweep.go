@@ -27,9 +27,10 @@ const (
 
 // Sweep deletes the histories of deleted and erased rows until ctx ends.
 func (l *AttemptLog) Sweep(ctx context.Context, log *ratelog.Logger) {
+	var rounds backoff.Rounds
 	for wait := firstSweep; backoff.Sleep(ctx, wait); {
-		wait = sweepInterval
 		more, err := l.sweepPage(ctx)
+		wait = rounds.Next(err, sweepInterval)
 		if err == nil && more {
 			wait = pageInterval
 		}
