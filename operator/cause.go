@@ -2,8 +2,12 @@ package operator
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/capbus/gocap/operator/internal/randomid"
 )
@@ -38,7 +42,7 @@ func mask(errorText string, isID func(word string) bool) string {
 		switch {
 		case word[0] < ' ':
 			out.WriteByte(' ')
-		case strings.ContainsAny(word, "0123456789@") && (len(word) > 5 || !precedesCode(previous)), isID(word):
+		case strings.ContainsAny(word, "0123456789@") && !isCode(previous, word, rest), isID(word):
 			out.WriteByte('*')
 		default:
 			out.WriteString(word)
@@ -55,6 +59,24 @@ func inWord(r rune) bool {
 	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("-_.@+", r)
 }
 
-func precedesCode(word string) bool {
-	return slices.Contains([]string{"status", "code", "http", "smtp", "sqlstate", "error"}, strings.ToLower(word))
+// isCode reports whether a word with a digit is a status code, as opposed to an id or an amount.
+func isCode(previous, word, rest string) bool {
+	previous = strings.ToLower(previous)
+	if slices.Contains([]string{"status", "code", "http", "smtp", "sqlstate", "error"}, previous) {
+		return len(word) <= 5
+	}
+	code, _ := strconv.Atoi(strings.TrimSuffix(word, "."))
+	phrase := http.StatusText(code)
+	if code < http.StatusMultipleChoices || phrase == "" {
+		return false
+	}
+	announcers := []string{"answered", "responded", "replied", "returned", "response", "got", "received", "with", "statuscode", "status_code", "http_status"}
+	return strings.HasPrefix(rest, " "+phrase) || slices.Contains(announcers, previous) && !beginsWithUnit(rest)
+}
+
+// beginsWithUnit reports whether the text after a number makes that an amount, as in "returned 500 rows".
+func beginsWithUnit(rest string) bool {
+	word, _, _ := strings.Cut(strings.TrimPrefix(rest, " "), " ")
+	first, _ := utf8.DecodeRuneInString(word)
+	return unicode.IsLetter(first) && !slices.Contains([]string{"for", "from", "on", "to", "at", "in", "after", "while", "when", "and"}, word)
 }
