@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -166,10 +167,10 @@ func (r *request) trimReasons() error {
 	return nil
 }
 
-// applyBulk changes at most the number of messages or sagas that the user has confirmed, and none that are newer or have changed.
+// applyBulk changes the messages or sagas that the user has confirmed, unless they have changed since.
 // It replies once the change has an audit entry, or else when the change has finished.
 func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Operator) error {
-	run, err := parseBulkChange(op, r, "action", "most", "through", "repeat_effects", "for_group", "overtaken")
+	run, err := parseBulkChange(op.WithAuditWait(auditWait), r, "action", "most", "through", "repeat_effects", "for_group", "overtaken")
 	if err != nil {
 		return err
 	}
@@ -188,12 +189,16 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 }
 
 func (d *Dashboard) showResult(ctx context.Context, r *request, result operator.Result) error {
+	var filter query
+	if r.action() == operator.ActionRetry && !r.Form.Has("id") {
+		filter = query(r.Form).without("action", "most", "through", "overtaken", "lang")
+		filter["box"] = []string{cmp.Or(filter.Get("box"), operator.Received.String())} // so that it is never empty
+	}
 	if result.AuditError == "" {
-		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most"),
+		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most"), "filter", url.Values(filter).Encode(),
 			"box", r.Form.Get("box"), "group", r.Form.Get("group"), "subscriber", r.Form.Get("subscriber"), "via", r.via))
 	}
-	left, _ := r.leftOutOf(ctx, result) // the change is made, so its numbers must be shown
-	return render(d, r, "change", changePage{
-		LeftOut: left, Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,
-	})
+	p := changePage{Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true}
+	_ = p.addRefusals(ctx, r, filter) // the change is made, so its numbers must be shown
+	return render(d, r, "change", p)
 }

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"time"
@@ -42,7 +43,29 @@ type changePage struct {
 
 	Expected int       // 0 if unknown
 	Outcome  *outcomes // nil unless the change has queued stored messages again
-	LeftOut  leftOut
+	Skipped  skipped
+	// LeftOut has the overtaken messages that were refused, and Included those that were retried.
+	LeftOut, Included overtakenList
+}
+
+// addRefusals reads the overtaken messages. filter is that of the change, or nil.
+func (p *changePage) addRefusals(ctx context.Context, r *request, filter query) (err error) {
+	p.Skipped = skippedOf(p.Result)
+	if p.LeftOut, err = r.shortList(ctx, p.Result.Overtaken, p.Result.Refusals, nil); err != nil {
+		return err
+	}
+	if rows := p.LeftOut.Rows; len(rows) > 0 && p.LeftOut.Unlisted() == 0 {
+		filter = query{"service": {rows[0].Service}, "box": {rows[0].Box}}
+		for _, row := range rows {
+			filter["id"] = append(filter["id"], row.ID)
+		}
+	}
+	if filter != nil {
+		p.LeftOut.Filter = filter
+		p.LeftOut.Rows = p.LeftOut.Rows[:min(len(p.LeftOut.Rows), examples)]
+	}
+	p.Included, err = r.shortList(ctx, p.Result.Overridden, p.Result.Overrides, nil)
+	return err
 }
 
 // Status is running, finished, refused or interrupted.
@@ -80,7 +103,11 @@ func (d *Dashboard) change(ctx context.Context, r *request) error {
 	}
 	p := changePage{AuditEntry: e}
 	p.Expected, _ = strconv.Atoi(r.Form.Get("expected"))
-	if p.LeftOut, err = r.leftOutOf(ctx, e.Result); err != nil {
+	var filter query
+	if values, err := url.ParseQuery(r.Form.Get("filter")); err == nil && len(values) > 0 {
+		filter = query(values)
+	}
+	if err := p.addRefusals(ctx, r, filter); err != nil {
 		return err
 	}
 	if p.Requeues() && e.Action != operator.ActionUnpark && e.Finished {

@@ -1,12 +1,8 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"net/url"
-	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -19,12 +15,13 @@ type confirmPage struct {
 
 	Action operator.Action
 	Filter query
-	// Continue links to the page that counts on, if the count is unfinished.
+	// Continue links to the page that counts on, if the count is unfinished. Carried is the body of that request.
 	Continue string
-	// IncludesOvertaken means that a retry was counted with the messages that a later one has overtaken.
-	IncludesOvertaken bool
-	Examples          table
-	LeftOut           leftOut
+	Carried  map[string]string
+	Examples table
+	Skipped  skipped
+	// LeftOut has the overtaken messages, or Included does if the user has asked for them.
+	LeftOut, Included overtakenList
 }
 
 // Unlisted is how many of the counted messages are not among the Examples.
@@ -53,7 +50,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
 		return badRequest("tick at least one message")
 	}
-	notFilter := []string{"action", "exact", "lang", "ticked", "after", "counted", "skipped", "due", "late", "through", "overtaken", "examples", "left", "search"}
+	notFilter := append(carriedSums(), "action", "exact", "lang", "ticked", "through", "overtaken", "search")
 	op, _ := r.service.scanner(ctx, r)
 	if r.countsInBackground() {
 		op = op.WithScanTime(searchListTime)
@@ -62,7 +59,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	p := confirmPage{Action: r.action(), Filter: query{}, IncludesOvertaken: r.includesOvertaken()}
+	p := confirmPage{Action: r.action(), Filter: query{}}
 	for name, values := range query(r.Form).without(notFilter...) {
 		if values[0] != "" {
 			p.Filter[name] = values
@@ -72,32 +69,28 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if p.Result, search, err = d.preview(ctx, r, run); err != nil {
 		return err
 	}
-	p.Refusals = slices.Concat(carried(r.Form.Get("left")), p.Refusals)
-	p.Through = cmp.Or(p.Through, r.Form.Get("through"))
-	ids := slices.Concat(strings.Fields(r.Form.Get("examples")), p.Sample)
+	if err := r.addCarried(&p.Result); err != nil {
+		return err
+	}
 	if !r.Form.Has("id") {
-		ids = ids[:min(len(ids), examples)]
-	} else if len(ids) == 0 && p.Overtaken == 0 { // the page says why they are skipped
+		p.Sample = p.Sample[:min(len(p.Sample), examples)]
+	}
+	if search != "" || p.Next != "" {
+		p.Continue = query(r.Form).without(carriedSums()...).without("through", "search").Link("confirm", "via", r.via)
+		p.Carried = carry(p.Result, search)
+	}
+	ids := p.Sample
+	if len(ids) == 0 && p.Overtaken == 0 { // the page says why the ticked ones are skipped
 		ids = r.Form["id"]
 	}
 	if p.Examples, err = d.examples(ctx, r, ids); err != nil {
 		return err
 	}
-	next := []string{"after", p.Next, "through", p.Through, "examples", strings.Join(ids, " "), "left", carry(p.Refusals), "search", "", "via", r.via}
-	for name, sum := range map[string]*int{"counted": &p.Done, "skipped": &p.Refused, "due": &p.AlreadyDue, "late": &p.Overtaken} {
-		earlier, err := r.earlierCount(name)
-		if err != nil {
-			return err
-		}
-		*sum += earlier
-		next = append(next, name, strconv.Itoa(*sum))
+	p.Skipped = skippedOf(p.Result)
+	if p.LeftOut, err = r.shortList(ctx, p.Overtaken, p.Refusals, p.Filter); err != nil {
+		return err
 	}
-	if search != "" {
-		p.Continue = query(r.Form).Link("confirm", "search", search, "via", r.via)
-	} else if p.Next != "" {
-		p.Continue = query(r.Form).Link("confirm", next...)
-	}
-	if p.LeftOut, err = r.leftOutOf(ctx, p.Result); err != nil {
+	if p.Included, err = r.shortList(ctx, p.Overridden, p.Overrides, p.Filter); err != nil {
 		return err
 	}
 	return render(d, r, "confirm", p)
@@ -116,16 +109,4 @@ func (d *Dashboard) examples(ctx context.Context, r *request, ids []string) (tab
 	rows := tableOf(l.Messages)
 	d.addPreviews(ctx, r, rows.Rows, "")
 	return rows, err
-}
-
-// earlierCount returns a sum that the earlier requests of a scan have passed on in a parameter.
-func (r *request) earlierCount(name string) (int, error) {
-	if !r.Form.Has(name) {
-		return 0, nil
-	}
-	n, err := strconv.ParseInt(r.Form.Get(name), 10, 32)
-	if err != nil || n < 0 {
-		return 0, badRequest("%s must be a number of messages", name)
-	}
-	return int(n), nil
 }

@@ -5,8 +5,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"net/http"
-	"net/url"
-	"regexp"
 	"testing"
 	"time"
 
@@ -29,7 +27,7 @@ func TestDeleteAllLeavesAMessageThatFailsAfterTheCount(t *testing.T) {
 	inSite(t, func(s *site) {
 		older := s.publish(order{ID: 1, Error: "declined"})
 		s.publish(order{ID: 2, Error: "declined"})
-		apply := s.find(s.get("confirm?action=delete&state=failed", `id="count">2<`), "apply?")
+		apply := s.confirmation(s.get("confirm?action=delete&state=failed", `id="count">2<`))
 		s.open(http.MethodPost, "apply?action=retry&id="+s.failedIn("billing")[0].ID)
 		s.open(http.MethodPost, apply+"&most=2", `id="count">1<`, "Changed since the count, and left alone: 1")
 		if left := s.failedIn("billing"); len(left) != 1 || left[0].MessageID != older {
@@ -44,9 +42,8 @@ func TestRetryAllLeavesASagaThatGetsStuckAfterTheCount(t *testing.T) {
 		stuck := sagastate.Call{Op: sagastate.Compensate, Stuck: true, Error: "closed"}
 		s.putSaga(sagastate.Saga{ID: "2"}, stuck)
 		page := s.get("confirm?action=retry+sagas", `id="count">1<`)
-		through := regexp.MustCompile(`name="through" value="([^"]+)"`).FindStringSubmatch(page)[1]
 		late := s.putSaga(sagastate.Saga{ID: "1"}, stuck)
-		s.open(http.MethodPost, s.find(page, "apply?")+"&most=1&through="+url.QueryEscape(through), `id="count">1<`)
+		s.open(http.MethodPost, s.confirmation(page)+"&most=1", `id="count">1<`)
 		s.get(late, "badge attention")
 		s.get("saga?name=checkout&id=2", "badge running")
 	})
@@ -86,21 +83,24 @@ func TestAnOvertakenMessageNeedsItsOwnConfirmation(t *testing.T) {
 				}
 				time.Sleep(2 * time.Hour)
 				publish("tea", 3)
+				succeeded, err := s.op.List(s.Context(), operator.Filter{Box: operator.Received, Group: "shop"}, operator.Page{Limit: 1})
+				must(s.T, err)
+				later := succeeded.Messages[0].MessageID
 				wantPrice(3)
 				failed := s.failedIn("shop")
 
 				const leftOut, checkbox = "a later message of their key has run, or may have: ", `name="overtaken" value="yes" required`
 				all := s.get("confirm?action=retry&group=shop", `id="count">1<`, leftOut+"2")
-				s.open(http.MethodPost, s.find(all, "apply?")+"&most=1", `id="count">1<`, leftOut+"2")
+				s.open(http.MethodPost, s.confirmation(all)+"&most=1", `id="count">1<`, leftOut+"2")
 				wantPrice(2)
 
 				one := s.open(http.MethodPost, "apply?action=retry&id="+failed[0].ID, `id="count">0<`, leftOut+"1")
 				included := s.get(s.find(one, "confirm?action=retry&amp;id="+failed[0].ID+"&amp;overtaken"), `id="count">1<`, checkbox)
-				s.open(http.MethodPost, s.find(included, "apply?")+"&most=1&overtaken=yes", `id="count">1<`)
+				s.open(http.MethodPost, s.confirmation(included)+"&most=1&overtaken=yes", `id="count">1<`)
 				wantPrice(0)
 
 				edit := "id=" + failed[1].ID + "&digest=" + failed[1].BodyDigest()
-				s.open(http.MethodPost, "edit?text=4&"+edit, checkbox)
+				s.open(http.MethodPost, "edit?text=4&"+edit, checkbox, "a later message with its key has succeeded", later)
 				apply := "apply?action=edit&body=" + base64.RawURLEncoding.EncodeToString([]byte("4")) + "&" + edit
 				s.open(http.MethodPost, apply, leftOut+"1")
 				s.open(http.MethodPost, apply+"&overtaken=yes")

@@ -19,7 +19,7 @@ import (
 // confirmAndApply opens a confirmation, and applies it to the number of messages that it must show.
 func (s *site) confirmAndApply(target, count string) {
 	s.Helper()
-	s.open("POST", s.find(s.get(target, `id="count">`+count+`<`), "apply?")+"&most="+count, `id="count">`+count+`<`, "finished")
+	s.open("POST", s.confirmation(s.get(target, `id="count">`+count+`<`))+"&most="+count, `id="count">`+count+`<`, "finished")
 }
 
 func TestRetryingMessagesCanBeRunGivenUpAndErased(t *testing.T) {
@@ -131,7 +131,7 @@ func TestAConfirmationThatIsSentTwiceLeavesNewMessagesAlone(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		s.publish(order{Error: "declined"})
-		apply := s.find(s.get("confirm?action=delete&state=failed"), "apply?") + "&most=1"
+		apply := s.confirmation(s.get("confirm?action=delete&state=failed")) + "&most=1"
 		s.publish(order{Error: "declined"})
 		s.open("POST", apply, `id="count">1<`)
 		s.open("POST", apply, `id="count">0<`)

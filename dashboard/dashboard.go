@@ -94,7 +94,7 @@ func New(cfg Config) (*Dashboard, error) {
 		"confirm": changing(d.inService(d.confirm)), "apply": changing(d.apply), "edit": changing(d.inService(d.edit)),
 		"tenants": trimming(d.tenants), "sagas": trimming(d.sagas), "schedules": d.schedules, "audit": d.audit,
 		"messages": trimming(d.inService(d.messages)), "message": d.inService(d.message), "body": d.inService(d.download),
-		"parked": d.inService(d.parked), "change": d.inService(d.change), "saga": d.inService(d.saga),
+		"overtaken": d.inService(d.overtaken), "parked": d.inService(d.parked), "change": d.inService(d.change), "saga": d.inService(d.saga),
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
 	}
 	return d, nil
@@ -107,6 +107,7 @@ func (d *Dashboard) Close() { d.jobs.close() }
 const (
 	requestTimeout = time.Minute
 	maxFormBytes   = 1 << 20
+	maxCountBytes  = 64 << 20 // for the parameter "through", which needs a few bytes for each counted message
 	contentPolicy  = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
@@ -199,7 +200,7 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	case "apply":
 		allowed = http.MethodPost
 		ok = r.Method == http.MethodPost
-	case "edit":
+	case "edit", "confirm":
 		allowed += ", POST"
 		ok = ok || r.Method == http.MethodPost
 	}
@@ -217,7 +218,11 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	case serve == nil: // the mount point, without the slash that relative links need
 		return r.redirect(url.PathEscape(r.page) + "/")
 	}
-	r.Body = http.MaxBytesReader(r.w, r.Body, maxFormBytes)
+	limit := int64(maxFormBytes)
+	if r.page == "confirm" || r.page == "apply" {
+		limit = maxCountBytes
+	}
+	r.Body = http.MaxBytesReader(r.w, r.Body, limit)
 	if err := r.ParseForm(); err != nil {
 		return badRequest("%v", err)
 	}

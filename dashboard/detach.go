@@ -13,6 +13,9 @@ import (
 // a retry blocks its key on PostgreSQL.
 const retryWait = 1500 * time.Millisecond
 
+// auditWait is how long a bulk change that has lost its database waits to record how far it has come.
+const auditWait = time.Hour
+
 // changeState is what a request knows of its change.
 type changeState struct {
 	result  operator.Result

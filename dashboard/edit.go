@@ -16,7 +16,7 @@ type editPage struct {
 	Text      string
 	Problem   string
 	Diff      []textdiff.Part // set if the page asks for confirmation
-	Overtaken bool            // the retry needs a confirmation of its own
+	Overtaken overtakenList   // has the message if its retry needs a confirmation of its own
 }
 
 // Encoded returns the text in a form that no browser changes.
@@ -76,20 +76,21 @@ func (d *Dashboard) edit(ctx context.Context, r *request) error {
 		return renderStatus(d, r, http.StatusBadRequest, "edit", p)
 	default:
 		p.Diff = textdiff.Summary(string(m.Body), p.Text)
-		if p.Overtaken, err = isOvertaken(ctx, r.service.op, m); err != nil {
+		if p.Overtaken, err = r.overtakersOf(ctx, m, e); err != nil {
 			return err
 		}
 	}
 	return render(d, r, "edit", p)
 }
 
-func isOvertaken(ctx context.Context, op *operator.Operator, m *operator.Message) (bool, error) {
-	ids, err := parseIDs([]string{m.ID})
+func (r *request) overtakersOf(ctx context.Context, m *operator.Message, e operator.Edit) (overtakenList, error) {
+	e.DryRun = true
+	e.ConfirmOvertaken = false
+	planned, err := r.service.op.EditAndRetry(ctx, m.ID, e)
 	if err != nil {
-		return false, err
+		return overtakenList{}, err
 	}
-	planned, err := op.RetryMatching(ctx, operator.Filter{Box: operator.Received, IDs: ids}, operator.Bulk{DryRun: true})
-	return planned.Overtaken > 0, err
+	return r.shortList(ctx, planned.Overtaken, planned.Refusals, nil)
 }
 
 func (d *Dashboard) applyEdit(ctx context.Context, r *request, op *operator.Operator) (operator.Result, error) {

@@ -42,7 +42,7 @@ func TestEditingNeedsTheSettingTheRoleAndTheCurrentBody(t *testing.T) {
 		s.open(http.MethodPost, apply(edited), "An operator has edited")
 		s.get("audit", "ops (dashboard)", m.BodyDigest())
 		s.wantStatus(s.do("ops", http.MethodPost, editor+"&text={}"), http.StatusConflict, "after another edit")
-		s.open(http.MethodPost, apply("{}"), "changed meanwhile")
+		s.open(http.MethodPost, apply("{}"), "somebody has edited the message")
 		s.wantRuns(0, 1)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -54,7 +55,7 @@ func loadLanguages() (map[string]*language, error) {
 func (l *language) funcs() template.FuncMap {
 	return template.FuncMap{
 		"lang": func() string { return l.tag },
-		"t":    l.translate, "duration": l.duration, "precise": l.precise, "interval": l.interval, "spelled": l.spelled, "relative": l.relative,
+		"t":    l.translate, "reason": l.reason, "offers": offers, "duration": l.duration, "precise": l.precise, "interval": l.interval, "spelled": l.spelled, "relative": l.relative,
 		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 		"number": number, "backlog": backlog, "plus": func(a, b int) int { return a + b },
@@ -69,6 +70,30 @@ func (l *language) translate(text string, args ...any) string {
 		return text
 	}
 	return fmt.Sprintf(text, withSeparators(args)...)
+}
+
+// quotedValue matches a value in the text of an error.
+var quotedValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// reason translates the text of an error or a refusal. Such a text consists of parts that wrap each other, so each is
+// looked up by itself, with %q for its quoted values. A part without a translation stays as it is.
+func (l *language) reason(text string) string {
+	if whole := l.texts[text]; whole != "" || len(l.texts) == 0 || strings.Contains(text, "%q") {
+		return cmp.Or(whole, text)
+	}
+	parts := strings.Split(quotedValue.ReplaceAllString(text, "%q"), ": ")
+	for i, part := range parts {
+		parts[i] = l.translate(part)
+	}
+	values := quotedValue.FindAllString(text, -1)
+	var translated strings.Builder
+	for i, between := range strings.Split(strings.Join(parts, ": "), "%q") {
+		translated.WriteString(between)
+		if i < len(values) {
+			translated.WriteString(values[i])
+		}
+	}
+	return translated.String()
 }
 
 func (l *language) duration(d time.Duration) string {

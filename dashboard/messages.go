@@ -26,11 +26,17 @@ type messagesPage struct {
 	Known   operator.KnownNames
 
 	states []operator.State // of the filter
+	paged  bool             // other pages may have matches too
 }
 
-// Allows reports whether the filter can match a message in one of the states.
-func (p messagesPage) Allows(states ...string) bool {
-	return len(p.states) == 0 || slices.ContainsFunc(p.states, func(s operator.State) bool { return slices.Contains(states, s.String()) })
+// OffersAll reports whether an action on all matches would change one of the listed messages, or may change one on another page.
+func (p messagesPage) OffersAll(a operator.Action) bool {
+	mayOffer := func(s operator.State) bool {
+		sample := &operator.Message{State: s, DueAt: time.Now().Add(time.Hour)}
+		return (len(p.states) == 0 || slices.Contains(p.states, s)) && offers(sample, a)
+	}
+	all := []operator.State{operator.Scheduled, operator.Delayed, operator.Retrying, operator.Failed, operator.Succeeded}
+	return p.Table.Offers(a) || p.paged && slices.ContainsFunc(all, mayOffer)
 }
 
 func (d *Dashboard) messages(ctx context.Context, r *request) error {
@@ -49,7 +55,9 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	} else if err != nil {
 		return err
 	}
-	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Oldest: oldest, Bounded: l.Next != "" && len(l.Messages) < pageSize, states: f.States}
+	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Oldest: oldest, Bounded: l.Next != "" && len(l.Messages) < pageSize}
+	p.states = f.States
+	p.paged = l.Next != "" || r.Form.Get("after") != "" && r.follow != "start"
 	if p.Bounded {
 		if p.BackTo, err = op.ListedBackTo(ctx, f.Box, l.Next); err != nil {
 			return err

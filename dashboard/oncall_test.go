@@ -25,14 +25,20 @@ import (
 // counted is get for a confirmation, which waits on while the count has no result.
 func (s *site) counted(target string, parts ...string) string {
 	s.Helper()
-	page := s.get(target)
-	for strings.Contains(page, "data-continue") {
-		_, rest, _ := strings.Cut(page, "data-continue")
-		next := s.find(rest, "confirm?")
-		if !strings.Contains(next, "search=") {
-			break
-		}
-		page = s.get(next)
+	return s.awaitSearch(s.get(target), parts...)
+}
+
+// countedOn is counted for the next part of a count, with further parameters.
+func (s *site) countedOn(page, parameters string, parts ...string) string {
+	s.Helper()
+	_, form, _ := strings.Cut(page, "data-continue")
+	return s.awaitSearch(s.post(s.find(form, "confirm?")+parameters, fields(form)).Body.String(), parts...)
+}
+
+func (s *site) awaitSearch(page string, parts ...string) string {
+	s.Helper()
+	for regexp.MustCompile(`name="search" value="\w`).MatchString(page) {
+		page, _ = s.countOn(page)
 	}
 	s.wantParts(page, parts...)
 	return page
@@ -63,16 +69,15 @@ func TestARetryListsEachOvertakenMessageOnce(t *testing.T) {
 				if roundTrip > 0 {
 					s.configure(dashboard.Config{Storage: newColdStore(s.store, roundTrip)})
 				}
-				page := s.get("confirm?action=retry")
-				for strings.Contains(page, "data-continue") {
-					page = s.get(s.find(page[strings.Index(page, "data-continue"):], "confirm?"))
-				}
-				s.wantParts(page, append(ids, `id="count">1<`, "or may have: 8", "a later message with its key has succeeded")...)
-				s.wantNone(page, "Skipped")
+				page := s.finishCount(s.get("confirm?action=retry&group=billing"))
+				s.wantParts(page, append(ids[:10:10], `id="count">1<`, "or may have: 8", "a later message with its key has succeeded", "and 3 more")...)
+				s.wantNone(page, "Skipped", ids[10])
 
 				s.configure(dashboard.Config{Bus: s.bus})
-				page = s.open(http.MethodPost, s.find(page, "apply?")+"&most=1", append(ids, `id="count">1<`, "or may have: 8")...)
+				s.get(s.find(page, "overtaken?"), ids...)
+				page = s.open(http.MethodPost, s.confirmation(page)+"&most=1", append(ids[:10:10], `id="count">1<`, "or may have: 8")...)
 				s.wantNone(page, "Skipped")
+				s.get(s.find(page, "overtaken?"), ids...)
 			})
 		})
 	}
@@ -92,17 +97,14 @@ func TestAConfirmationAnswersWhileItSearchesForLaterMessages(t *testing.T) {
 				return s.store.List(ctx, f, p)
 			},
 		})})
-		var page string
-		for target := "confirm?action=retry"; target != ""; {
-			start := time.Now()
-			page = s.get(target)
+		start := time.Now()
+		page := s.get("confirm?action=retry")
+		for unfinished := true; unfinished; {
 			if took := time.Since(start); took > 2*time.Second {
-				s.Fatalf("%s takes %v", target, took)
+				s.Fatalf("a request takes %v", took)
 			}
-			target = ""
-			if _, rest, unfinished := strings.Cut(page, "data-continue"); unfinished {
-				target = s.find(rest, "confirm?")
-			}
+			start = time.Now()
+			page, unfinished = s.countOn(page)
 		}
 		s.wantParts(page, "or may have: 1")
 		if searches.Load() != 1 {
@@ -137,10 +139,7 @@ func TestAConfirmationSearchesOnceOnASlowLink(t *testing.T) {
 			s.publish(order{Error: "declined"}, cap.WithKey(strconv.Itoa(i)))
 		}
 		searches := s.slowSearches()
-		page := s.get("confirm?action=retry")
-		for strings.Contains(page, "data-continue") {
-			page = s.get(s.find(page[strings.Index(page, "data-continue"):], "confirm?"))
-		}
+		page := s.finishCount(s.get("confirm?action=retry"))
 		s.wantParts(page, `id="count">600<`)
 		if searches.Load() != 1 {
 			s.Errorf("the later messages were searched %d times", searches.Load())
@@ -207,7 +206,7 @@ func TestTheOverviewShowsBlockedKeys(t *testing.T) {
 		}
 		s.wantNone(list, finished) // the search begins at the blocking message
 		_, rows, _ := strings.Cut(list, "<th>Key</th>")
-		s.get(s.find(rows, "messages?"), finished, snoozed, last)
+		s.get(s.find(s.get(s.find(rows, "messages?"), finished, snoozed), "messages?after"), last)
 		s.get(s.find(list, "confirm?action=give-up"), `id="count">21<`)
 
 		s.publish(order{ID: 2}, cap.WithKey("order-18"))
@@ -256,7 +255,7 @@ func TestTheOverviewShowsWhatIsPaused(t *testing.T) {
 		s.addReport("other", operator.Instance{Queues: []operator.QueueDepth{{Group: "measured", Backlog: new(7), MeasuredAt: time.Now()}}})
 		s.get("", "Backlog<strong>8<", "for paused groups: 7")
 		pause("unmeasured")
-		s.wantText(s.get(""), "Backlog 8&#43;")
+		s.wantText(s.get(""), "Backlog 8&#43;", "measured paused 7 0 7", "unmeasured paused ? 0")
 	})
 }
 

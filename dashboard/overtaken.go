@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"slices"
@@ -9,31 +10,16 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// maxCarried is how many overtaken messages an unfinished count passes on in its URL.
-const maxCarried = 20
-
-// leftOut describes the messages that a change refuses. Each counts either as skipped or as overtaken.
-type leftOut struct {
-	Skipped   int
-	Others    []operator.Refusal // some of the Skipped
-	Overtaken int
-	Rows      []overtakenRow // some of the Overtaken
+// overtakenList names messages that a later one has overtaken.
+type overtakenList struct {
+	Count int
+	Rows  []overtakenRow // some of them
+	// Filter selects them all, among others. It is nil if they are no longer failed, or if no filter is known.
+	Filter query
 }
 
-// Unlisted is how many of the overtaken messages have no row.
-func (l leftOut) Unlisted() int { return l.Overtaken - len(l.Rows) }
-
-// IncludeLink leads to the confirmation for retrying the overtaken messages. It is empty unless all have a row.
-func (l leftOut) IncludeLink() string {
-	if len(l.Rows) == 0 || l.Unlisted() > 0 {
-		return ""
-	}
-	q := query{}
-	for _, row := range l.Rows {
-		q["id"] = append(q["id"], row.ID)
-	}
-	return q.Link("confirm", "service", l.Rows[0].Service, "box", l.Rows[0].Box, "action", string(operator.ActionRetry), "overtaken", "yes")
-}
+// Unlisted is how many of the messages have no row.
+func (l overtakenList) Unlisted() int { return l.Count - len(l.Rows) }
 
 type overtakenRow struct {
 	*operator.Message
@@ -42,64 +28,95 @@ type overtakenRow struct {
 	Why   string
 }
 
-// leftOutOf reads the overtaken messages of a result, and those that have overtaken them.
-func (r *request) leftOutOf(ctx context.Context, result operator.Result) (leftOut, error) {
-	l := leftOut{Skipped: result.Refused - result.Overtaken, Overtaken: result.Overtaken}
+// shortList names the first of the overtaken messages among the refusals, if a filter leads to the others.
+func (r *request) shortList(ctx context.Context, count int, refusals []operator.Refusal, filter query) (overtakenList, error) {
+	refusals = onlyOvertaken(refusals)
+	if filter != nil {
+		refusals = refusals[:min(len(refusals), examples)]
+	}
+	rows, err := r.overtakenRows(ctx, refusals)
+	return overtakenList{Count: count, Rows: rows, Filter: filter}, err
+}
+
+func onlyOvertaken(refusals []operator.Refusal) []operator.Refusal {
+	return slices.DeleteFunc(slices.Clone(refusals), func(r operator.Refusal) bool { return !r.Overtaken })
+}
+
+// overtakenRows reads overtaken messages, and those that have overtaken them.
+func (r *request) overtakenRows(ctx context.Context, overtaken []operator.Refusal) (rows []overtakenRow, _ error) {
 	var ids []string
-	for _, refusal := range result.Refusals {
-		if refusal.Overtaken {
-			ids = append(ids, refusal.ID, refusal.LaterID)
-		} else {
-			l.Others = append(l.Others, refusal)
-		}
+	for _, refusal := range overtaken {
+		ids = append(ids, refusal.ID, refusal.LaterID)
 	}
 	ids = slices.DeleteFunc(ids, func(id string) bool { return id == "" })
 	if len(ids) == 0 {
-		return l, nil
+		return nil, nil
 	}
 	found := map[string]*operator.Message{}
 	for _, box := range []operator.Box{operator.Received, operator.Published} {
 		f, err := parseFilter(url.Values{"box": {box.String()}, "id": ids})
 		if err != nil {
-			return l, err
+			return nil, err
 		}
 		listing, err := r.service.op.List(ctx, f, operator.Page{Limit: len(ids)})
 		if err != nil {
-			return l, err
+			return nil, err
 		}
 		for _, m := range listing.Messages {
 			found[m.ID] = m
 		}
 	}
-	for _, refusal := range result.Refusals {
-		if m := found[refusal.ID]; m != nil && refusal.Overtaken {
-			l.Rows = append(l.Rows, overtakenRow{m, found[refusal.LaterID], shortReason(refusal)})
+	for _, refusal := range overtaken {
+		if m := found[refusal.ID]; m != nil {
+			rows = append(rows, overtakenRow{m, found[refusal.LaterID], shortReason(refusal)})
 		}
 	}
-	return l, nil
+	return rows, nil
 }
 
 func shortReason(r operator.Refusal) string {
 	return strings.TrimPrefix(r.Why, operator.ErrOvertaken.Error()+": ")
 }
 
-// carry returns the first overtaken messages as a parameter, with a line for each.
-func carry(refusals []operator.Refusal) string {
-	var lines []string
-	for _, r := range refusals {
-		if r.Overtaken && len(lines) < maxCarried {
-			lines = append(lines, r.ID+" "+r.LaterID+" "+shortReason(r))
-		}
-	}
-	return strings.Join(lines, "\n")
+// skipped describes the messages that a change refuses for other reasons than being overtaken.
+type skipped struct {
+	Count    int
+	Refusals []operator.Refusal // some of them
 }
 
-// carried is the inverse of carry.
-func carried(parameter string) (refusals []operator.Refusal) {
-	for line := range strings.SplitSeq(parameter, "\n") {
-		if fields := strings.SplitN(line, " ", 3); len(fields) == 3 && len(refusals) < maxCarried {
-			refusals = append(refusals, operator.Refusal{ID: fields[0], LaterID: fields[1], Why: fields[2], Overtaken: true})
-		}
+func skippedOf(r operator.Result) skipped {
+	others := slices.DeleteFunc(slices.Clone(r.Refusals), func(r operator.Refusal) bool { return r.Overtaken })
+	return skipped{Count: r.Refused - r.Overtaken, Refusals: others}
+}
+
+type overtakenPage struct {
+	List overtakenList
+	Next string // links to the following messages, or to the result of a search that is under way
+	// Continues means that app.js follows Next, because nothing was found yet.
+	Continues bool
+}
+
+// overtaken lists all failed messages of a filter that are overtaken now.
+func (d *Dashboard) overtaken(ctx context.Context, r *request) error {
+	f, err := parseFilter(r.Form, "after", "search")
+	if err != nil {
+		return err
 	}
-	return refusals
+	op, after := r.service.op.WithScanTime(searchListTime), r.Form.Get("after")
+	found, search, err := d.awaitSearch(ctx, r, func(ctx context.Context) (operator.Result, error) {
+		l, err := op.ListOvertaken(ctx, f, after)
+		return operator.Result{Refusals: l.Messages, Next: l.Next}, err
+	})
+	if err != nil {
+		return err
+	}
+	var p overtakenPage
+	if p.List, err = r.shortList(ctx, len(found.Refusals), found.Refusals, nil); err != nil {
+		return err
+	}
+	if search != "" || found.Next != "" {
+		p.Next = query(r.Form).Link(r.page, "after", cmp.Or(found.Next, after), "search", search, "via", r.via)
+		p.Continues = len(found.Refusals) == 0
+	}
+	return render(d, r, "overtaken", p)
 }

@@ -98,7 +98,11 @@ type queueRow struct {
 	Late bool
 	// ServedLate is Late without the subscriptions that have no instance.
 	ServedLate bool
+	InBroker   operator.Amount // if the group is paused
 }
+
+// Waiting is the group's part of summary.Backlog.
+func (row queueRow) Waiting() operator.Amount { return backlog(row.Backlog).Plus(row.InBroker) }
 
 func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	var p overviewPage
@@ -110,16 +114,13 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	for _, s := range p.Services {
 		p.add(s.summary)
 		p.Running = p.Running.with(s.Name, s.Instances)
-		p.Blocked.Keys = append(p.Blocked.Keys, s.blocked.Keys...)
-		p.Blocked.Partial = p.Blocked.Partial || s.blocked.Partial
+		p.Blocked.Add(s.blocked)
 		history = operator.History{Live: addSamples(history.Live, s.history.Live), Day: addSamples(history.Day, s.history.Day)}
 	}
 	if len(r.unavailable) > 0 {
 		unknown := operator.Amount{More: true}
 		p.add(summary{Attention: true, Total: operator.Backlog{Scheduled: unknown, Delayed: unknown, Retrying: unknown, Failed: unknown}})
 	}
-	slices.SortStableFunc(p.Blocked.Keys, func(a, b operator.BlockedKey) int { return a.Blocker.AddedAt.Compare(b.Blocker.AddedAt) })
-	p.Blocked.Keys = p.Blocked.Keys[:min(len(p.Blocked.Keys), operator.MaxBlockedKeys)]
 	p.Running.Rows = p.Running.Rows[:min(len(p.Running.Rows), maxRunningShown)]
 	for _, sample := range history.Day {
 		p.Expired += sample.Expired
@@ -212,20 +213,20 @@ func (p *serviceOverview) addProblems() {
 func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
 	row.ServedLate = row.Late && g.ServedOverdue > overdueLimit
+	switch {
+	case g.Pause == nil, p.receivesWhilePaused(g.Name):
+	case g.BrokerBacklog != nil:
+		row.InBroker.Count = *g.BrokerBacklog
+	default:
+		row.InBroker.More = true
+	}
 	p.Queues = append(p.Queues, row)
 	p.add(summary{
-		Total: g.Backlog, Attention: row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More,
+		Total: g.Backlog, InBroker: row.InBroker, Attention: row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More,
 		LowerBounds: g.Scheduled.More || g.Delayed.More || g.Retrying.More || g.Failed.More, HasBrokerBacklog: g.BrokerBacklog != nil,
 	})
 	if g.BrokerBacklog != nil {
 		p.BrokerBacklog += *g.BrokerBacklog
-	}
-	switch {
-	case g.Pause == nil, p.receivesWhilePaused(g.Name):
-	case g.BrokerBacklog != nil:
-		p.InBroker.Count += *g.BrokerBacklog
-	default:
-		p.InBroker.More = true
 	}
 }
 

@@ -25,7 +25,7 @@ const (
 
 // dryRun returns the function that counts for a request. Its result has a Next if previewTime has ended it.
 func (r *request) dryRun(run bulkChange) func(context.Context) (operator.Result, error) {
-	b := operator.Bulk{DryRun: true, After: r.Form.Get("after"), ConfirmOvertaken: r.includesOvertaken()}
+	b := operator.Bulk{DryRun: true, After: r.Form.Get("through"), ConfirmOvertaken: r.includesOvertaken()}
 	exact := r.Form.Has("exact")
 	return func(ctx context.Context) (operator.Result, error) {
 		ctx, stop := context.WithCancel(ctx)
@@ -71,8 +71,13 @@ func (d *Dashboard) preview(ctx context.Context, r *request, run bulkChange) (_ 
 		result, err := count(ctx)
 		return result, "", err
 	}
+	return d.awaitSearch(ctx, r, count)
+}
+
+// awaitSearch is preview for work that cannot stop while it searches for later messages.
+func (d *Dashboard) awaitSearch(ctx context.Context, r *request, count func(context.Context) (operator.Result, error)) (_ operator.Result, search string, _ error) {
 	search = cmp.Or(r.Form.Get("search"), rand.Text())
-	key := query(r.Form).Link("", "search", search)
+	key := query(r.Form).without(carriedSums()...).Link(r.page, "search", search)
 	p, err := d.searches.join(ctx, &d.jobs, key, count)
 	if err != nil {
 		return operator.Result{}, "", err

@@ -91,12 +91,12 @@ func TestConfirmationCountsOnAndChangesNoMoreThanItShows(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.failOnColdStore(time.Millisecond)
 		first := s.counted("confirm?action=retry&cause=declined", `id="count">1<`, "counted so far", `name="most" value="1"`)
-		second := s.counted(s.find(first, "confirm?"), `id="count">3<`, `name="most" value="3"`)
-		s.counted(s.find(second, "confirm?")+"&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined&amp;through=`)
+		second := s.countedOn(first, "", `id="count">3<`, `name="most" value="3"`)
+		s.countedOn(second, "&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined"`)
 		s.fixed.Store(true)
-		s.open(http.MethodPost, s.find(second, "apply?")+"&most=3")
+		s.open(http.MethodPost, s.confirmation(second)+"&most=3")
 		s.wantRuns(3, 5)
-		for _, bad := range []string{"after=x", "counted=-1", "skipped=many"} {
+		for _, bad := range []string{"through=x", "counted=-1", "skipped=many"} {
 			s.wantStatus(s.do("ops", "GET", "confirm?action=retry&"+bad), http.StatusBadRequest, bad)
 		}
 	})

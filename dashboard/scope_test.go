@@ -61,7 +61,7 @@ func TestAChangeReturnsToWhereItBegan(t *testing.T) {
 
 		const back = `href="failures?topic=order.placed">Back<`
 		confirmation := s.get(s.find(s.get("failures?topic=order.placed"), "confirm?"), back)
-		s.open(http.MethodPost, s.find(confirmation, "apply?")+"&most=1", back, `href="./">Overview`)
+		s.open(http.MethodPost, s.confirmation(confirmation)+"&most=1", back, `href="./">Overview`)
 
 		for _, foreign := range []string{"https://example.com/failures", "//example.com", "../audit", "javascript:alert(1)"} {
 			s.wantAbsent("confirm?action=retry&service=shop&via="+url.QueryEscape(foreign), ">Back<")

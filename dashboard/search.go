@@ -23,7 +23,7 @@ type searchPage struct {
 	// Continues means that app.js goes on with Next, because nothing was found yet.
 	Continues bool
 
-	Encrypted int
+	Encrypted, Hidden int // bodies that were not searched
 }
 
 // matchList leads to a list of some matches, in which they can be changed together.
@@ -47,6 +47,10 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
+	hidden, err := r.earlierCount("hidden")
+	if err != nil {
+		return err
+	}
 	if d.cfg.HideBody != nil {
 		q.HideBody = func(m *operator.Message) bool { return d.hidden(ctx, r, m) }
 	}
@@ -60,7 +64,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		unfinished := slices.IndexFunc(found.Messages, func(m operator.Match) bool { return m.State != operator.Succeeded })
 		return r.redirect(messageLink(found.Messages[max(unfinished, 0)].Message))
 	}
-	p := searchPage{Names: found.Names, Next: found.Next, BackTo: found.SearchedBackTo, Encrypted: encrypted + found.Encrypted}
+	p := searchPage{Names: found.Names, Next: found.Next, BackTo: found.SearchedBackTo, Encrypted: encrypted + found.Encrypted, Hidden: hidden + found.Hidden}
 	advanced := found.Next != "" && found.Next != q.After // an unavailable service keeps its place
 	p.Continues = advanced && len(found.Messages)+len(found.Names) == 0
 	for _, m := range found.Messages {

@@ -111,7 +111,7 @@ func TestOneSearchLeadsToTheFlowThroughAllServices(t *testing.T) {
 
 		s.fixed.Store(true)
 		confirmation := s.get(s.find(s.get("failures", "no carrier"), "confirm?"), `id="count">2<`)
-		s.open("POST", s.find(confirmation, "apply?")+"&most=2", `id="count">2<`, "finished")
+		s.open("POST", s.confirmation(confirmation)+"&most=2", `id="count">2<`, "finished")
 		s.get("failures", "No permanent failures here")
 		s.get("audit?service=shipping", "ops (dashboard)")
 		s.get("audit?service=shop", "No changes yet", "messages?service=shop")

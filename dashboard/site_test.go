@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -157,6 +158,54 @@ func (s *site) find(page, prefix string) string {
 		s.Fatalf("no link to %s in\n%s", prefix, page)
 	}
 	return html.UnescapeString(m[1])
+}
+
+// fields returns the hidden fields of the first form in a part of a page.
+func fields(page string) url.Values {
+	form, _, _ := strings.Cut(page, "</form>")
+	values := url.Values{}
+	for _, m := range regexp.MustCompile(`type="hidden" name="(\w+)" value="([^"]*)"`).FindAllStringSubmatch(form, -1) {
+		values.Add(m[1], html.UnescapeString(m[2]))
+	}
+	return values
+}
+
+// confirmation returns the target of a confirmation with what it has counted, but without the number.
+func (s *site) confirmation(page string) string {
+	s.Helper()
+	_, form, _ := strings.Cut(page, `id="scan"`)
+	return s.find(form, "apply?") + "&through=" + url.QueryEscape(fields(form).Get("through"))
+}
+
+// countOn sends the form that continues a count. It returns false if the count has finished.
+func (s *site) countOn(page string) (next string, unfinished bool) {
+	s.Helper()
+	_, form, unfinished := strings.Cut(page, "data-continue")
+	if !unfinished {
+		return page, false
+	}
+	w := s.post(s.find(form, "confirm?"), fields(form))
+	s.wantStatus(w, http.StatusOK, w.Body.String())
+	return w.Body.String(), true
+}
+
+// post sends a form as the operator.
+func (s *site) post(target string, form url.Values) *httptest.ResponseRecorder {
+	r := httptest.NewRequestWithContext(s.Context(), http.MethodPost, "/admin/bus/"+target, strings.NewReader(form.Encode()))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.SetBasicAuth("ops", "a long secret")
+	w := httptest.NewRecorder()
+	s.dashboard.ServeHTTP(w, r)
+	return w
+}
+
+// finishCount continues a count to its end.
+func (s *site) finishCount(page string) string {
+	s.Helper()
+	for unfinished := true; unfinished; {
+		page, unfinished = s.countOn(page)
+	}
+	return page
 }
 
 func (s *site) wantStatus(w *httptest.ResponseRecorder, status int, what string) {

@@ -5,10 +5,13 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 const (
@@ -37,9 +40,31 @@ func tableOf(messages []*operator.Message) (t table) {
 	return t
 }
 
-// Has reports whether a row is in one of the states, which are those of status.
-func (t table) Has(states ...string) bool {
-	return slices.ContainsFunc(t.Rows, func(row *tableRow) bool { return slices.Contains(states, status(row.Message)) })
+// Offers reports whether an action would change one of the rows.
+func (t table) Offers(a operator.Action) bool {
+	return slices.ContainsFunc(t.Rows, func(row *tableRow) bool { return offers(row.Message, a) })
+}
+
+// offers reports whether an action would change a message.
+func offers(m *operator.Message, a operator.Action) bool {
+	switch a {
+	case operator.ActionRetry:
+		return m.State == operator.Failed && !m.Erased
+	case operator.ActionReplay:
+		return status(m) == "succeeded" && !m.Erased
+	case operator.ActionRunNow:
+		return !m.Finished() && time.Until(m.DueAt) > 0
+	case operator.ActionCancel:
+		return m.State == operator.Delayed && time.Until(m.DueAt) > 0
+	case operator.ActionGiveUp:
+		return !m.Finished()
+	case operator.ActionErase:
+		return !m.Erased
+	case operator.ActionDelete:
+		return m.Finished()
+	default:
+		return false
+	}
 }
 
 // HasKeys reports whether a row has an ordering key.
@@ -99,6 +124,9 @@ func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRo
 			}
 			l, _ := s.op.List(ctx, f, operator.Page{Limit: len(f.IDs), Content: true})
 			for _, m := range l.Messages {
+				if m.Key != "" {
+					byID[m.ID].Key = wholeKey(m)
+				}
 				if !d.hidden(ctx, r, m) {
 					byID[m.ID].Preview = preview(m.Body, near)
 				}
@@ -106,6 +134,15 @@ func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRo
 		}
 		return struct{}{}, nil
 	})
+}
+
+// wholeKey returns the key of a message with content. A long one is stored as a digest, which finds only some of its messages.
+func wholeKey(m *operator.Message) string {
+	key := m.Headers[transport.HeaderKey]
+	if plain, scoped := wire.UnscopedForms(key); m.Key == plain || m.Key == scoped {
+		return key
+	}
+	return m.Key
 }
 
 // preview returns one line of a text body: its beginning, or the part around the text near.

@@ -3,6 +3,8 @@ package dashboard
 import (
 	"io/fs"
 	"net/url"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/saga/sagastate"
 )
 
 func TestEveryTextIsTranslated(t *testing.T) {
@@ -31,6 +34,47 @@ func TestEveryTextIsTranslated(t *testing.T) {
 				t.Errorf("%s: %q is translated as %q", name, m[1], zh)
 			}
 		}
+	}
+}
+
+func TestEveryRefusalIsTranslated(t *testing.T) {
+	t.Parallel()
+	languages, err := loadLanguages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var texts []string
+	for _, err := range []error{
+		operator.ErrInWork, operator.ErrNotFound, operator.ErrNotDelayed, operator.ErrNotFinal, operator.ErrNotFailed, operator.ErrNotWaiting,
+		operator.ErrFinal, operator.ErrErased, operator.ErrGivenUp, operator.ErrExpired, operator.ErrOvertaken, operator.ErrSagaCommand,
+		operator.ErrSubscriptionGone, operator.ErrNotEditable, operator.ErrChanged, operator.ErrNoAttention, operator.ErrNotPausable,
+		operator.ErrFixedWorkers, operator.ErrSubscriptionRuns, operator.ErrScheduleEnded, sagastate.ErrTooLate, sagastate.ErrUnknownDefinition,
+	} {
+		texts = append(texts, err.Error())
+	}
+	literal := regexp.MustCompile(`(?:overtakenBecause\(|overtakenError\{|\bin[A-Z]\w+ += |keyIsGone = |statusError\{http\.\w+, |badRequest\()"([^"%]+[^ "])"`)
+	own, _ := filepath.Glob("*.go")
+	ofOperator, _ := filepath.Glob("../operator/*.go")
+	for _, name := range slices.Concat(own, ofOperator) {
+		source, err := os.ReadFile(filepath.Clean(name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range literal.FindAllStringSubmatch(string(source), -1) {
+			texts = append(texts, m[1])
+		}
+	}
+	if len(texts) < 45 {
+		t.Errorf("only %d texts were found", len(texts))
+	}
+	sentence := regexp.MustCompile(`[a-z]+ [a-z]+ [a-z]+ [a-z]+`)
+	for _, text := range texts {
+		if zh := languages["zh"].reason(text); zh == text || sentence.MatchString(zh) {
+			t.Errorf("%q is translated as %q", text, zh)
+		}
+	}
+	if got := languages["zh"].reason(`state: unknown parameter "a: not valid"`); got != `state: 未知的参数 "a: not valid"` {
+		t.Errorf("a text with a value is translated as %q", got)
 	}
 }
 

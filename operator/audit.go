@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -49,6 +50,10 @@ type AuditEntry struct {
 	Removed *Removed `json:"removed,omitempty"`
 }
 
+// IsLowerBound reports whether the change may have done more than Result says. A statement that has failed can
+// still have been committed.
+func (e AuditEntry) IsLowerBound() bool { return !e.Finished || e.Error != "" }
+
 const (
 	defaultAuditRetention = metadata.AuditRetention
 	// unchangedRetention keeps a script that polls for failures from filling the log.
@@ -63,6 +68,14 @@ func (o *Operator) As(actor string) *Operator {
 	named := *o
 	named.cfg.Actor = actor
 	return &named
+}
+
+// WithAuditWait returns a copy for changes that run in the background. If the database is unavailable when such
+// a change ends, it waits for up to the given time to record its result, unless its context ends.
+func (o *Operator) WithAuditWait(limit time.Duration) *Operator {
+	patient := *o
+	patient.auditWait = limit
+	return &patient
 }
 
 // Audit returns up to limit entries of the audit log, newest first. before is the ID of
@@ -101,8 +114,10 @@ func (o *Operator) auditedAs(ctx context.Context, e AuditEntry, change func(r *R
 	e.Actor = storage.CleanError(o.cfg.Actor)
 	e.Target = storage.CleanError(e.Target)
 	r, retention := &e.Result, o.cfg.AuditRetention
+	savedDone := 0
 	save := func(ctx context.Context) error {
 		e.UpdatedAt = time.Now().UTC()
+		savedDone = r.Done
 		return o.audit.Put(ctx, e.ID, e, retention)
 	}
 	if retention > 0 {
@@ -112,7 +127,8 @@ func (o *Operator) auditedAs(ctx context.Context, e AuditEntry, change func(r *R
 		r.AuditID = e.ID
 	}
 	err := change(r, func() {
-		if r.AuditID != "" && time.Since(e.UpdatedAt) >= auditInterval {
+		// The database can go away at any time, so a batch is recorded at once.
+		if r.AuditID != "" && (r.Done != savedDone || time.Since(e.UpdatedAt) >= auditInterval) {
 			_ = save(ctx) // the last write reports a persistent failure
 		}
 	})
@@ -124,13 +140,24 @@ func (o *Operator) auditedAs(ctx context.Context, e AuditEntry, change func(r *R
 	}
 	e.Finished = true
 	if r.AuditID != "" {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
-		defer cancel()
-		if err := save(ctx); err != nil {
+		if err := o.saveOutcome(ctx, save); err != nil {
 			r.AuditError = err.Error()
 		}
 	}
 	return *r, err
+}
+
+// saveOutcome makes the last write of an entry, even if ctx has ended. It repeats that as WithAuditWait says.
+func (o *Operator) saveOutcome(ctx context.Context, save func(context.Context) error) error {
+	wait := backoff.Backoff{Min: auditInterval, Max: auditTimeout}
+	for begun := time.Now(); ; {
+		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
+		err := save(bounded)
+		cancel()
+		if err == nil || time.Since(begun) >= o.auditWait || !wait.Sleep(ctx) {
+			return err
+		}
+	}
 }
 
 // target returns AuditEntry.Target for a filter. It names inbox rows by their message id, which

@@ -50,22 +50,28 @@ func (o *Operator) addBlockedSiblings(ctx context.Context, all *BlockedKeys) err
 }
 
 func (o *Operator) addBlockedIn(ctx context.Context, f Filter, siblings *sibling.Programs, all *BlockedKeys) error {
-	byKey, partial, err := o.unfinishedByKey(ctx, f)
+	byKey, partial, err := o.unfinishedByKey(ctx, f, storage.Page{})
 	if err != nil {
 		return err
 	}
 	all.Partial = all.Partial || partial
-	for _, rows := range byKey {
+	for key, rows := range byKey {
+		if !sibling.Orders(key) {
+			continue
+		}
 		seen := map[string]bool{}
 		for i, head := range rows {
 			isHead := !seen[head.Subscriber]
 			seen[head.Subscriber] = true
-			if !isHead || head.Status != storage.Failed && head.DueIn <= 0 {
+			if !isHead || !waitsByItself(head) {
 				continue
 			}
 			own, others := countBehind(head, rows[i+1:], siblings)
 			if others == 0 {
 				continue
+			}
+			if own == 0 { // otherwise the storage has counted it
+				all.Total++
 			}
 			blocker := o.messageOf(Received, head)
 			if known := slices.IndexFunc(all.Keys, func(k BlockedKey) bool { return k.Blocker.ID == blocker.ID }); known >= 0 {
@@ -80,18 +86,21 @@ func (o *Operator) addBlockedIn(ctx context.Context, f Filter, siblings *sibling
 	return nil
 }
 
-// unfinishedByKey returns the oldest unfinished rows whose order siblings keep, each key's in the order of seq.
-func (o *Operator) unfinishedByKey(ctx context.Context, f Filter) (byKey map[string][]*storage.Row, partial bool, _ error) {
+// waitsByItself reports whether a head blocks its key in the sense of storage.BlockedKey.
+func waitsByItself(head *storage.Row) bool { return head.Status == storage.Failed || head.DueIn > 0 }
+
+// unfinishedByKey returns the oldest unfinished rows with a key, each key's in the order of seq. It takes After and OrderingKeys from a page.
+func (o *Operator) unfinishedByKey(ctx context.Context, f Filter, from storage.Page) (byKey map[string][]*storage.Row, partial bool, _ error) {
 	byKey = map[string][]*storage.Row{}
 	f.States = []State{Scheduled, Retrying}
-	page := storage.Page{Limit: storage.MaxPage, Oldest: true, Unfinished: true, SkipFinished: true}
+	page := storage.Page{Limit: storage.MaxPage, Oldest: true, Unfinished: true, SkipFinished: true, After: from.After, OrderingKeys: from.OrderingKeys}
 	for range maxSiblingPages {
 		l, err := o.store.List(ctx, f, page)
 		if err != nil {
 			return nil, false, err
 		}
 		for _, row := range l.Rows {
-			if sibling.Orders(row.Key) {
+			if row.Key != "" {
 				byKey[row.Key] = append(byKey[row.Key], row)
 			}
 		}

@@ -26,6 +26,8 @@ type FailureGroup struct {
 	Count int    `json:"count"`
 	// More means that Count is a lower bound, because Failures.Rest may include newer messages of the group.
 	More bool `json:"more,omitempty"`
+	// NotDue is how many of them wait for a retry that is not due yet.
+	NotDue int `json:"not_due,omitempty"`
 	// Oldest is when the first of them was added.
 	Oldest time.Time `json:"oldest"`
 	// LastFailed is the latest FailedAt among them.
@@ -80,6 +82,9 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 				out.Groups = append(out.Groups, g)
 			}
 			g.Count++
+			if time.Until(m.DueAt) > 0 {
+				g.NotDue++
+			}
 			g.Oldest = m.AddedAt
 			if m.FailedAt.After(g.LastFailed) {
 				g.LastFailed = m.FailedAt
@@ -109,6 +114,7 @@ func (f *Failures) Add(older Failures) {
 			f.Groups = append(f.Groups, sum)
 		}
 		sum.Count += g.Count
+		sum.NotDue += g.NotDue
 		sum.Oldest = earlier(sum.Oldest, g.Oldest)
 		sum.More = sum.More || g.More
 		if g.LastFailed.After(sum.LastFailed) {

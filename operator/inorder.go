@@ -13,14 +13,19 @@ import (
 // those that are not due by then, or that are committed afterwards, cannot start before it. Last, it is requeued if
 // there are no others, and otherwise restored.
 
+// checksOrder reports whether the change looks for overtaken rows.
+func (c *change) checksOrder() bool { return c.action == ActionRetry || c.action == ActionRequeue }
+
+// keepsOrder reports whether a row must be reserved, because nobody has confirmed that it may be overtaken by now.
 func (c *change) keepsOrder() bool {
-	return !c.anyOrder && (c.action == ActionRetry || c.action == ActionRequeue)
+	anyOrder := c.confirmsOvertaken && c.extent.confirmed == nil
+	return c.checksOrder() && !anyOrder
 }
 
 // recoverReservations restores the rows of a retry whose process has died, because no running bus may do it.
 // If that fails, as for a user who may only read, those rows are refused.
 func (c *change) recoverReservations(ctx context.Context) {
-	if c.keepsOrder() {
+	if c.checksOrder() {
 		_, _ = reservation.Recover(ctx, c.store)
 	}
 }
@@ -100,6 +105,7 @@ func (c *change) requeueInOrder(ctx context.Context, f Filter, check *orderCheck
 			return nil, err
 		}
 		c.result.Done += len(done)
+		c.checkpoint()
 		if len(done) > 0 {
 			c.cfg.Wake()
 		}

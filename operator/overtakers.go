@@ -19,6 +19,8 @@ const (
 	fullPagesPerScan = 20
 )
 
+const keyIsGone = "gocap cannot tell whether it is overtaken, because the keys of some later messages are erased"
+
 // keyQueue is where a poll finds the head of a key, within a group.
 type keyQueue struct{ version, subscriber, key string }
 
@@ -59,7 +61,7 @@ func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Fil
 	p := storage.Page{Limit: storage.MaxPage, Oldest: true}
 	for budget := maxOvertakerPages * fullPagesPerScan; len(s.open) > 0; {
 		if budget <= 0 {
-			s.refuseAll(&overtakenError{reason: "too many messages follow it to search them all for its key"}, func(*candidate) bool { return true })
+			s.refuseAll(overtakenBecause("too many messages follow it to search them all for its key"), func(*candidate) bool { return true })
 			return nil
 		}
 		p.After = max(p.After, s.firstSeq())
@@ -145,11 +147,19 @@ func (s *overtakerSearch) examinePage(rows []*storage.Row) {
 			}
 		}
 	}
-	for _, row := range lastOfEachKind(succeeded) {
-		s.examineSucceeded(row)
+	succeeded = lastOfEachKind(succeeded)
+	for _, row := range succeeded {
+		key, _ := wire.ComparableKey(row.Key)
+		s.refuse(key, &overtakenError{"a later message with its key has succeeded", row}, func(c *candidate) bool { return s.precedes(c, row) })
 	}
 	for _, row := range lastOfEachKind(unfinished) {
 		s.examineUnfinished(row)
+	}
+	// An erased row may have had any key, so it is not named, and counts only where no other row does.
+	for _, row := range succeeded {
+		if row.Erased {
+			s.refuseAll(overtakenBecause(keyIsGone), func(c *candidate) bool { return s.precedes(c, row) })
+		}
 	}
 }
 
@@ -177,16 +187,6 @@ func (s *overtakerSearch) precedes(c *candidate, row *storage.Row) bool {
 		return false
 	}
 	return c.Subscriber == row.Subscriber || s.siblings.orders(c, row) || c.MessageID != row.MessageID && !s.releases.haveBoth(c.Row, row)
-}
-
-func (s *overtakerSearch) examineSucceeded(row *storage.Row) {
-	applies := func(c *candidate) bool { return s.precedes(c, row) }
-	if row.Erased {
-		s.refuseAll(&overtakenError{"a later message has succeeded, and its key is not stored any more", row}, applies)
-		return
-	}
-	key, _ := wire.ComparableKey(row.Key)
-	s.refuse(key, &overtakenError{"a later message with its key has succeeded", row}, applies)
 }
 
 func (s *overtakerSearch) examineUnfinished(row *storage.Row) {

@@ -3,7 +3,6 @@ package operator
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/capbus/gocap/internal/message/wire"
@@ -14,17 +13,12 @@ import (
 // A failed message that is sent after later ones of its key must not wait for them in a sibling subscription, where
 // they may be retrying for its effect. So it is marked like a replayed one. A message that is sent in order is not.
 
-// marksOvertaken reports whether the change may send messages out of their order.
-func (c *change) marksOvertaken(box Box) bool {
-	return box == Published && c.anyOrder && (c.action == ActionRetry || c.action == ActionRequeue)
-}
-
 // requeueUnsuccessful requeues the rows of a filter with ids and states. The overtaken ones come first, because they
 // are the earlier ones of their keys.
 func (c *change) requeueUnsuccessful(ctx context.Context, f Filter) (done []storage.ID, err error) {
 	overtaken := f
-	overtaken.IDs = slices.DeleteFunc(slices.Clone(f.IDs), func(id storage.ID) bool { return !errors.Is(c.overtaken[id], ErrOvertaken) })
-	if len(overtaken.IDs) > 0 {
+	overtaken.IDs = slices.DeleteFunc(slices.Clone(f.IDs), func(id storage.ID) bool { return c.overridden[id] == nil })
+	if f.Box == Published && len(overtaken.IDs) > 0 {
 		done, err = c.store.Replay(ctx, overtaken, markResent)
 		f.IDs = without(f.IDs, overtaken.IDs)
 	}

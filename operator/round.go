@@ -23,7 +23,7 @@ type bulkRound struct {
 func (c *change) round(ctx context.Context, f Filter, b Bulk, after int64) (next int64, _ error) {
 	reportAt := func(seq int64) {
 		if b.DryRun {
-			c.resumeAt = seq
+			c.counted.position = seq
 		}
 		c.report()
 	}
@@ -34,10 +34,6 @@ func (c *change) round(ctx context.Context, f Filter, b Bulk, after int64) (next
 	}
 	if err := r.check.forecast(ctx); err != nil {
 		return 0, err
-	}
-	if c.anyOrder {
-		c.overtaken = r.check.refusals
-		r.check.refusals = nil
 	}
 	for i, page := range r.pages {
 		if i > 0 && c.scanTime <= 0 { // an interactive count that stopped here would have to repeat the search
@@ -69,12 +65,17 @@ func (c *change) listRound(ctx context.Context, f Filter, b Bulk, after int64) (
 		if err != nil {
 			return nil, err
 		}
-		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest || c.only != nil && !c.only(row) })
+		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return !c.extent.has(row) || c.only != nil && !c.only(row) })
 		if l.Next >= newest {
 			l.Next = 0
 		}
 		r.pages = append(r.pages, l)
-		if c.keepsOrder() || c.marksOvertaken(f.Box) && !b.DryRun {
+		if c.needsIdleRows() {
+			if err := c.recallWithdrawn(ctx, f.Box, l.Rows, b.DryRun); err != nil {
+				return nil, err
+			}
+		}
+		if c.checksOrder() {
 			if err := r.check.add(ctx, l.Rows); err != nil {
 				return nil, err
 			}

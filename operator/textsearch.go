@@ -72,6 +72,8 @@ type Matches struct {
 	// Encrypted is the number of scanned bodies that could not be searched because they are encrypted.
 	// If it is not 0, more messages may contain the text. Add it up over the pages of a search.
 	Encrypted int `json:"encrypted,omitempty"`
+	// Hidden is like Encrypted, for the bodies that Search.HideBody has excluded.
+	Hidden int `json:"hidden,omitempty"`
 
 	cursors cursors
 }
@@ -180,6 +182,7 @@ func (m *Matches) add(more Matches) {
 	}
 	m.Names = append(m.Names, more.Names...)
 	m.Encrypted += more.Encrypted
+	m.Hidden += more.Hidden
 	if more.SearchedBackTo.After(m.SearchedBackTo) {
 		m.SearchedBackTo = more.SearchedBackTo
 	}
@@ -194,7 +197,8 @@ type scan struct {
 	match  func(*Message) Match // without a Field if the message does not match
 }
 
-func (q Search) scans(box Box, encrypted *int) []scan {
+// scans counts the bodies that are not searched in all.
+func (q Search) scans(box Box, all *Matches) []scan {
 	failing := func(field Field, f Filter) scan {
 		f.Box = box
 		f.States = []State{Failed, Retrying}
@@ -222,9 +226,10 @@ func (q Search) scans(box Box, encrypted *int) []scan {
 			case q.matchesHeaderInOtherCase(m):
 				return Match{Message: m, Field: FieldHeader}
 			case m.EncryptionKeyID != "":
-				*encrypted++
+				all.Encrypted++
 				return Match{}
 			case q.HideBody != nil && q.HideBody(m):
+				all.Hidden++
 				return Match{}
 			}
 			excerpt, found := pattern.Find(m.Body)

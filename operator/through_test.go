@@ -3,6 +3,7 @@ package operator_test
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -53,7 +54,7 @@ func (d *fixture) settle(t *testing.T, list []storage.ID, o storage.Outcome) {
 	}
 }
 
-func TestAConfirmedChangeLeavesMessagesThatHaveChangedSinceItsCount(t *testing.T) {
+func TestAConfirmedChangeLeavesMessagesThatHaveComeToMatchSinceItsCount(t *testing.T) {
 	t.Parallel()
 	retry := storage.Outcome{Kind: storage.Retry, After: time.Hour}
 	for name, c := range map[string]struct {
@@ -79,8 +80,8 @@ func TestAConfirmedChangeLeavesMessagesThatHaveChangedSinceItsCount(t *testing.T
 				must(t, err)
 				d.settle(t, older, c.outcome)
 				r, err := c.change(d.Operator, t.Context(), stateIs(c.state), operator.Bulk{Most: counted.Done, Through: counted.Through, ConfirmReplay: true})
-				if err != nil || r.Done != 20 || r.Changed != 10 {
-					t.Errorf("%d done and %d changed, %v", r.Done, r.Changed, err)
+				if err != nil || r.Done != 20 || r.Refused != 0 {
+					t.Errorf("%d done and %d refused, %v", r.Done, r.Refused, err)
 				}
 				left, err := d.List(t.Context(), stateIs(c.state), operator.Page{})
 				if err != nil || len(left.Messages) != 10 || left.Messages[0].Topic != "older" {
@@ -155,14 +156,11 @@ func TestAMessageThatWasOvertakenAtTheCountIsNotRetried(t *testing.T) {
 
 func TestACountMayRefuseAnyNumberOfMessages(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		givenUp       func(held []string) []string
-		done, refused int
-	}{
-		"none changes":     {func([]string) []string { return nil }, 21, 150},
-		"the first change": {func(held []string) []string { return held[:100] }, 21, 150},
-		"the last changes": {func(held []string) []string { return held[149:] }, 1, 170},
-		"all change":       {func(held []string) []string { return held }, 1, 170},
+	for name, change := range map[string]func(held []string) []string{
+		"none changes":     func([]string) []string { return nil },
+		"the first change": func(held []string) []string { return held[:100] },
+		"the last changes": func(held []string) []string { return held[149:] },
+		"all change":       func(held []string) []string { return held },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -179,9 +177,9 @@ func TestACountMayRefuseAnyNumberOfMessages(t *testing.T) {
 				failed := operator.Filter{Box: h.box, States: []operator.State{operator.Failed}}
 				counted, err := h.DeleteMatching(t.Context(), failed, operator.Bulk{DryRun: true})
 				want(t, "count", 21, 150)(counted, err)
-				givenUp := c.givenUp(held)
+				givenUp := change(held)
 				want(t, "give up", len(givenUp), 0)(h.GiveUp(t.Context(), h.box, givenUp...))
-				want(t, "delete", c.done, c.refused)(h.DeleteMatching(t.Context(), failed, operator.Bulk{Most: counted.Done, Through: counted.Through}))
+				want(t, "delete", 21, 150)(h.DeleteMatching(t.Context(), failed, operator.Bulk{Most: counted.Done, Through: counted.Through}))
 				for _, id := range held {
 					_, err := h.Read(t.Context(), h.box, id)
 					must(t, err)
@@ -222,7 +220,7 @@ func TestAContinuedCountKeepsTheTimeOfItsStart(t *testing.T) {
 	d.settle(t, older, failure())
 	rest, err := d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{DryRun: true, After: next})
 	want(t, "rest", 200, 0)(rest, err)
-	want(t, "delete", 700, 1)(d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{Through: rest.Through}))
+	want(t, "delete", 700, 0)(d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{Through: rest.Through}))
 }
 
 func TestFurtherAttemptsDoNotPreventGivingUpANamedMessage(t *testing.T) {
@@ -264,12 +262,13 @@ func TestAConfirmedRetryOfParkedMessagesNeedsAllThatWereCounted(t *testing.T) {
 	want(t, "its repetition", 0, 5)(op.RetryAllParked(t.Context(), "g", operator.Bulk{Through: counted.Through}))
 }
 
-func TestFurtherAttemptsDoNotPreventGivingUpTheCountedMessages(t *testing.T) {
+func TestFurtherAttemptsDoNotPreventChangingTheCountedMessages(t *testing.T) {
 	t.Parallel()
-	retry := storage.Outcome{Kind: storage.Retry, After: time.Second}
+	retry := storage.Outcome{Kind: storage.Retry, After: time.Hour}
 	for name, change := range map[string]func(*operator.Operator, context.Context, operator.Filter, operator.Bulk) (operator.Result, error){
 		"give up": (*operator.Operator).GiveUpMatching,
 		"erase":   (*operator.Operator).EraseMatching,
+		"run now": (*operator.Operator).RunNowMatching,
 	} {
 		for _, n := range []int{60, 3000} {
 			t.Run(name+"/"+strconv.Itoa(n), func(t *testing.T) {
@@ -289,7 +288,7 @@ func TestFurtherAttemptsDoNotPreventGivingUpTheCountedMessages(t *testing.T) {
 				d.settle(t, counted[:1], success())
 				d.settle(t, counted[1:], retry)
 				d.settle(t, others, retry)
-				want(t, name, n, len(others))(change(d.Operator, t.Context(), stateIs(operator.Retrying), operator.Bulk{Most: count.Done, Through: count.Through}))
+				want(t, name, n, 0)(change(d.Operator, t.Context(), stateIs(operator.Retrying), operator.Bulk{Most: count.Done, Through: count.Through}))
 				if m, err := d.Read(t.Context(), operator.Published, counted[0].String()); err != nil || m.State != operator.Succeeded || m.Erased {
 					t.Errorf("the message that has succeeded is %+v, %v", m, err)
 				}
@@ -311,4 +310,98 @@ func TestAMessageThatIsAttemptedDuringTheCountIsGivenUp(t *testing.T) {
 		attempt()
 		want(t, "give up", 60, 0)(d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), operator.Bulk{Most: count.Done, Through: count.Through}))
 	})
+}
+
+func TestThousandsOfScatteredMessagesAreGivenUpAfterFurtherAttempts(t *testing.T) {
+	t.Parallel()
+	const counted = 5947
+	d := newFixture(t)
+	all := d.publish(t, 20_000, "t", 0)
+	rand.New(rand.NewPCG(1, 2)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) //nolint:gosec // a fixed scattering
+	retry := storage.Outcome{Kind: storage.Retry, After: time.Hour}
+	d.settle(t, all[:counted], retry)
+	count, err := d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), operator.Bulk{DryRun: true})
+	want(t, "count", counted, 0)(count, err)
+	d.settle(t, all, retry)
+	want(t, "give up", counted, 0)(d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), operator.Bulk{Through: count.Through}))
+}
+
+func TestACountOfNothingConfirmsNothing(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	count, err := d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{DryRun: true})
+	want(t, "count", 0, 0)(count, err)
+	d.failed(t, 3, "t")
+	want(t, "delete", 0, 0)(d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{Most: count.Done, Through: count.Through}))
+}
+
+func TestADamagedCountChangesNothing(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	d.failed(t, 3, "t")
+	count, err := d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{DryRun: true})
+	must(t, err)
+	r, err := d.DeleteMatching(t.Context(), stateIs(operator.Failed), operator.Bulk{Through: count.Through[:len(count.Through)-3]})
+	if !errors.Is(err, operator.ErrInvalid) || r.Done != 0 {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
+func TestAConfirmedChangeSaysWhatBecameOfTheOtherMessages(t *testing.T) {
+	t.Parallel()
+	d := newFixture(t)
+	retry := storage.Outcome{Kind: storage.Retry, After: time.Hour}
+	uncounted := d.publish(t, 5, "t", 0)
+	counted := d.publish(t, 728, "t", 0)
+	d.settle(t, counted, retry)
+	count, err := d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), operator.Bulk{DryRun: true})
+	must(t, err)
+	d.settle(t, uncounted, retry)
+	d.settle(t, counted[3:7], failure())
+	want(t, "delete", 1, 0)(d.Delete(t.Context(), operator.Published, counted[3].String()))
+	want(t, "run now", 1, 0)(d.RunNow(t.Context(), operator.Published, counted[7].String()))
+	d.settle(t, counted[8:], success())
+	r, err := d.GiveUpMatching(t.Context(), stateIs(operator.Retrying), operator.Bulk{Most: count.Done, Through: count.Through})
+	want(t, "give up", 3, 0)(r, err)
+	if r.Departed != (operator.Departed{Succeeded: 720, Failed: 3, Unfinished: 1, Deleted: 1}) {
+		t.Errorf("the others are %+v", r.Departed)
+	}
+}
+
+func TestOnlyTheOvertakenMessagesOfTheCountRunOutOfOrder(t *testing.T) {
+	t.Parallel()
+	for _, box := range []operator.Box{operator.Received, operator.Published} {
+		for _, included := range []bool{false, true} {
+			t.Run(box.String()+"/included in the count: "+strconv.FormatBool(included), func(t *testing.T) {
+				t.Parallel()
+				h := newHistory(t, box)
+				var failed []storage.ID
+				for i := range 10 {
+					failed = append(failed, h.add(strconv.Itoa(i), failure()))
+				}
+				later := h.add("0", success())
+				f := operator.Filter{Box: box}
+				count, err := h.RetryMatching(t.Context(), f, operator.Bulk{DryRun: true, ConfirmOvertaken: included})
+				must(t, err)
+				if named := append(count.Refusals, count.Overrides...); len(named) != 1 || named[0].ID != failed[0].String() || (count.Overridden == 1) != included {
+					t.Fatalf("the count is %+v", count)
+				}
+				for i := 1; i <= 5; i++ {
+					h.add(strconv.Itoa(i), success())
+				}
+				r, err := h.RetryMatching(t.Context(), f, operator.Bulk{Through: count.Through, ConfirmOvertaken: true})
+				want(t, "retry", 5, 5)(r, err)
+				for i, id := range failed {
+					if m, err := h.Read(t.Context(), box, id.String()); err != nil || (m.State == operator.Failed) != (1 <= i && i <= 5) {
+						t.Errorf("message %d is %+v, %v", i, m, err)
+					}
+				}
+				e, _, err := h.AuditEntry(t.Context(), r.AuditID)
+				must(t, err)
+				if got := e.Result.Overrides; e.Result.Overridden != 1 || len(got) != 1 || got[0].ID != failed[0].String() || got[0].LaterID != later.String() {
+					t.Errorf("the audit log has %+v", e.Result)
+				}
+			})
+		}
+	}
 }

@@ -68,6 +68,10 @@ func TestADoubleClickInTheQuickstartDeletesOneProduct(t *testing.T) { //nolint:p
 		window.fetch = (path, options) => { deletions += options.method === "DELETE"; return send(path, options) }
 		addEventListener("click", ({ target }) => { window.clicked = target.id })
 	}`)
+	b.MustSetViewport(375, 560, 1, false)
+	if right := b.MustElement("#delete-1").MustEval(`() => this.getBoundingClientRect().right`).Num(); right > 375 {
+		t.Errorf("on a phone, Delete ends at pixel %.0f", right)
+	}
 	b.MustElement("#delete-1").MustHover()
 	harness.Must(t, b.Mouse.Click(proto.InputMouseButtonLeft, 1))
 	b.MustWait(`() => !document.querySelector("#delete-1")`)

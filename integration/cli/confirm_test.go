@@ -78,7 +78,9 @@ func TestAConfirmationLeavesAMessageThatHasFailedSinceTheCount(t *testing.T) {
 		close(release)
 		s.waitFor("list --state failed", older)
 		close(user.answer)
-		(<-result).has("Deleted 1 failed message", "Changed since the count, and left alone: 1 message")
+		if o := <-result; !o.contains("Deleted 1 failed message") || o.code != 0 {
+			t.Errorf("the command exits with %d:\n%s%s", o.code, o.stdout, o.stderr)
+		}
 		left := s.run(0, "list --state failed")
 		if !left.contains(older) || left.contains(counted) {
 			t.Errorf("these are left:\n%s", left.stdout)

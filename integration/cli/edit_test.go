@@ -32,7 +32,7 @@ func TestEditingAHeldMessageReleasesItsKeyInOrder(t *testing.T) {
 		s.run(cli.ExitProblems, edit, file).has("unchanged")
 		harness.Must(t, os.WriteFile(file, []byte(`"right"`), 0o600))
 		s.run(cli.ExitUsage, "edit --yes --file", file, held)
-		s.run(cli.ExitProblems, "edit --yes --digest 00 --file", file, held).has("changed meanwhile")
+		s.run(cli.ExitProblems, "edit --yes --digest 00 --file", file, held).has("the digest is wrong", "somebody has edited")
 		s.run(0, edit, file, "--dry-run").has("Would edit")
 		s.run(cli.ExitNotConfirmed, edit, file).has(`"[-wrong-]{+right+}"`)
 		s.typing("y\n").run(0, edit, file).has("Edited and retried 1 message.")

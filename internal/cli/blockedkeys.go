@@ -24,6 +24,9 @@ func (a *app) keysCommand() *cobra.Command {
 			if len(blocked.Keys) > 0 && !a.json {
 				defer a.notef("See a blocking message with 'gocap show ID', and all messages of a key with 'gocap list --key KEY --oldest'.")
 			}
+			if blocked.Total > len(blocked.Keys) && !a.json {
+				defer a.notef("These are %d of %d blocked keys.", len(blocked.Keys), blocked.Total)
+			}
 			t := table{{"KEY", "GROUP", "SUBSCRIPTION", "WAITING", "BLOCKED BY", "ADDED", "WHY", "LAST ERROR"}}
 			for _, k := range blocked.Keys {
 				m := k.Blocker
@@ -46,6 +49,8 @@ func describeBlocker(k operator.BlockedKey) string {
 	switch k.Reason {
 	case operator.WaitHeld:
 		return "held"
+	case operator.WaitRunning:
+		return "its handler is still running"
 	case operator.WaitDelay:
 		return "planned wait until " + until
 	default:
@@ -62,7 +67,8 @@ func (d doctor) checkBlockedKeys(ctx context.Context) (findings []finding, _ err
 			Status: severityInfo, Remedy: "See that message with: gocap show " + m.ID,
 			Detail: fmt.Sprintf("key %s of %s has messages that wait behind its first one (%s): %s", shellQuote(m.Key), groupOrOutbox(m), describeBlocker(k), k.Waiting),
 		}
-		if k.Reason != operator.WaitDelay && time.Since(m.AddedAt) > d.stuckAfter {
+		mayBePlanned := k.Reason == operator.WaitDelay || k.Reason == operator.WaitRunning
+		if !mayBePlanned && time.Since(m.AddedAt) > d.stuckAfter {
 			f = warning(f.Detail, f.Remedy)
 		}
 		if k.Reason != operator.WaitHeld {

@@ -38,7 +38,7 @@ type change struct {
 	all, dryRun, yes bool
 	overtaken        bool     // see operator.Bulk.ConfirmOvertaken
 	services         []string // those of several databases that the plan changes
-	lowerBound       bool     // the count has stopped at its limit
+	lowerBound       bool     // the count has stopped at its limit, or the change at an error
 }
 
 func (a *app) changeCommand(c *change, summary, example string) *cobra.Command {
@@ -97,6 +97,9 @@ type changeResult struct {
 	Changed    int                `json:"changed,omitempty"`
 	Overtaken  int                `json:"overtaken,omitempty"`
 	Refusals   []operator.Refusal `json:"refusals,omitempty"`
+	Overridden int                `json:"overridden,omitempty"`
+	Overrides  []operator.Refusal `json:"overrides,omitempty"`
+	Departed   operator.Departed  `json:"departed,omitzero"`
 	AuditError string             `json:"audit_error,omitempty"`
 }
 
@@ -107,6 +110,9 @@ func (r *changeResult) add(part operator.Result) {
 	r.Changed += part.Changed
 	r.Overtaken += part.Overtaken
 	r.Refusals = append(r.Refusals, part.Refusals...)
+	r.Overridden += part.Overridden
+	r.Overrides = append(r.Overrides, part.Overrides...)
+	r.Departed = r.Departed.Plus(part.Departed)
 	r.AuditError = cmp.Or(r.AuditError, part.AuditError)
 }
 
@@ -133,6 +139,7 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 			}
 		}
 		a.noteOvertaken(planned.Overtaken)
+		a.noteOverrides(planned)
 		if err := a.confirm(ctx, c, planned.Done); err != nil {
 			return err
 		}
@@ -156,6 +163,7 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 	if err != nil && total.Done == 0 {
 		return err
 	}
+	c.lowerBound = err != nil // the statement that has failed may have been committed
 	return cmp.Or(err, a.printChange(c, total))
 }
 
@@ -278,7 +286,9 @@ func (a *app) printChange(c *change, r changeResult) error {
 	if r.Changed > 0 {
 		a.notef("Changed since the count, and left alone: %s. To count again, repeat the command.", plural(r.Changed, c.noun))
 	}
+	a.noteDeparted(r.Departed)
 	a.noteOvertaken(r.Overtaken)
+	a.noteOverrides(r)
 	if r.Refused > 0 {
 		return exitf(ExitProblems, "refused %s", plural(r.Refused, c.noun))
 	}
@@ -298,6 +308,38 @@ func (a *app) noteRefusal(r operator.Refusal) {
 func (a *app) noteOvertaken(count int) {
 	if count > 0 {
 		a.notef("Left out, because a later message of the key has run, or may have: %s. If overwriting its effect does no harm, pass --overtaken.", plural(count, "message"))
+	}
+}
+
+// noteOverrides lists the messages that run out of order.
+func (a *app) noteOverrides(r changeResult) {
+	if r.Overridden == 0 {
+		return
+	}
+	a.notef("Included out of order, because of --overtaken: %s.", plural(r.Overridden, "message"))
+	for _, override := range r.Overrides {
+		override.Why = strings.TrimPrefix(override.Why, operator.ErrOvertaken.Error()+": ")
+		a.noteRefusal(override)
+	}
+	if more := r.Overridden - len(r.Overrides); more > 0 {
+		a.notef("%d more are not listed.", more)
+	}
+}
+
+func (a *app) noteDeparted(d operator.Departed) {
+	var parts []string
+	add := func(count int, what string) {
+		if count > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", count, what))
+		}
+	}
+	add(d.Succeeded, "succeeded")
+	add(d.Failed, "failed permanently")
+	add(d.Unfinished, "unfinished")
+	add(d.Deleted, "deleted")
+	add(d.Unknown, "not looked up")
+	if len(parts) > 0 {
+		a.notef("Counted, but no longer matching: %s.", strings.Join(parts, ", "))
 	}
 }
 

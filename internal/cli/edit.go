@@ -15,7 +15,6 @@ import (
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/internal/util/textdiff"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage"
 )
 
 type editFlags struct {
@@ -25,8 +24,8 @@ type editFlags struct {
 
 func (a *app) editCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "edit ID", Short: "Replace the body of a failed or held inbox message, and retry it", Args: cobra.ExactArgs(1),
-		Long: `Replace the body of a failed or held inbox message, and retry it.
+		Use: "edit ID", Short: "Replace the body of a retrying, failed or held inbox message, and retry it", Args: cobra.ExactArgs(1),
+		Long: `Replace the body of a retrying, failed or held inbox message, and retry it. It keeps its place in the order of its key.
 
 Save the body with --save, which prints its digest. Correct the file, and pass it with --file.
 The change is refused if the stored body no longer has that digest.`,
@@ -61,18 +60,19 @@ The change is refused if the stored body no longer has that digest.`,
 	return cmd
 }
 
-// readFailed returns the only failed inbox row of an id, with its content. group may be empty.
+// readFailed returns the only failed or retrying inbox row of an id, with its content. group may be empty.
 func (db database) readFailed(ctx context.Context, id, group string) (*operator.Message, error) {
 	rows, err := db.find(ctx, id)
 	if err != nil || len(rows) == 0 {
 		return nil, cmp.Or(err, notFound(id))
 	}
 	rows = slices.DeleteFunc(rows, func(m *operator.Message) bool {
-		return boxOf(m) != operator.Received || m.State != operator.Failed || group != "" && m.Group != group
+		hasFailed := m.State == operator.Failed || m.State == operator.Retrying
+		return boxOf(m) != operator.Received || !hasFailed || group != "" && m.Group != group
 	})
 	switch len(rows) {
 	case 0:
-		return nil, exitf(ExitProblems, "nothing was changed: the message is not failed or held in the inbox, or --group excludes it; see: gocap show %s", shellQuote(id))
+		return nil, exitf(ExitProblems, "nothing was changed: the message is not retrying, failed or held in the inbox, or --group excludes it; see: gocap show %s", shellQuote(id))
 	case 1:
 		return db.Read(ctx, operator.Received, rows[0].ID)
 	}
@@ -100,27 +100,25 @@ func (a *app) editBody(ctx context.Context, db database, m *operator.Message, f 
 	if err != nil {
 		return err
 	}
-	edit := operator.Edit{Digest: f.digest, Body: body, ConfirmOvertaken: f.overtaken}
+	edit := operator.Edit{Digest: f.digest, Body: body, ConfirmOvertaken: f.overtaken, DryRun: true}
 	if err := edit.Check(m); err != nil {
 		return exitf(ExitProblems, "nothing was changed: %v", err)
 	}
 	a.printDifference(wire.Expanded(m.Body), wire.Expanded(body))
 	c := &change{verb: "edit and retry", pastTense: "Edited and retried", noun: "message", warning: "The old body is not kept."}
-	rowID, err := storage.ParseID(m.ID)
-	if err != nil {
-		return err
-	}
-	row := operator.Filter{Box: operator.Received, IDs: []storage.ID{rowID}}
-	planned, err := db.RetryMatching(ctx, row, operator.Bulk{DryRun: true, ConfirmOvertaken: f.overtaken})
+	planned, err := db.EditAndRetry(ctx, m.ID, edit)
 	if err != nil {
 		return err
 	}
 	total := changeResult{DryRun: f.dryRun}
-	if f.dryRun || planned.Overtaken > 0 {
+	if f.dryRun || planned.Refused > 0 {
 		total.add(planned)
 		return a.printChange(c, total)
 	}
+	edit.DryRun = false
+	edit.ConfirmOvertaken = planned.Overridden > 0 // one that is overtaken while the user reads is still refused
 	if !f.yes {
+		a.noteOverrides(changeResult{Overridden: planned.Overridden, Overrides: planned.Overrides})
 		if err := a.confirm(ctx, c, 1); err != nil {
 			return err
 		}

@@ -199,7 +199,14 @@ func (a *app) auditCommand() *cobra.Command {
 			if !e.Finished {
 				e.Error = "not finished"
 			}
-			t.add(formatTime(e.Time), e.Actor, string(e.Action), strconv.Itoa(e.Result.Done), strconv.Itoa(e.Result.Refused), shorten(e.Error), e.Target)
+			changed := strconv.Itoa(e.Result.Done)
+			if e.IsLowerBound() {
+				changed = "at least " + changed
+			}
+			if e.Result.Overridden > 0 {
+				changed += fmt.Sprintf(" (%d out of order)", e.Result.Overridden)
+			}
+			t.add(formatTime(e.Time), e.Actor, string(e.Action), changed, strconv.Itoa(e.Result.Refused), shorten(e.Error), e.Target)
 		}
 		return a.print(nonNil(entries), t)
 	})

@@ -10,7 +10,7 @@ import (
 
 // BlockedKeys implements storage.Inspector.
 func (s *Store) BlockedKeys(ctx context.Context, b storage.Box, version string, most, limit int) (storage.BlockedKeys, error) {
-	var scanned int
+	var scanned, total int
 	keys, err := inspect(ctx, s, b, min(most, limit), func() (keys []storage.BlockedKey, _ error) {
 		in, err := s.d.Ranges(ctx, s.reader, b, version)
 		if err != nil {
@@ -19,7 +19,7 @@ func (s *Store) BlockedKeys(ctx context.Context, b storage.Box, version string, 
 		err = s.operatorSQL(b).BlockedKeys(in, most+1, limit).Each(ctx, s.reader, func(rows *sql.Rows) error {
 			var id []byte
 			var blocked, unfinished int
-			err := rows.Scan(&id, &blocked, &unfinished, &scanned)
+			err := rows.Scan(&id, &blocked, &unfinished, &scanned, &total)
 			if err == nil && blocked == 1 {
 				keys = append(keys, storage.BlockedKey{Head: storage.ID(id), Waiting: unfinished - 1})
 			}
@@ -30,5 +30,5 @@ func (s *Store) BlockedKeys(ctx context.Context, b storage.Box, version string, 
 	if err != nil {
 		return storage.BlockedKeys{}, fmt.Errorf("gormstore: blocked keys of %s: %w", b, err)
 	}
-	return storage.BlockedKeys{Keys: keys, Partial: scanned > most}, nil
+	return storage.BlockedKeys{Keys: keys, Total: total, Partial: scanned > most}, nil
 }

@@ -33,6 +33,7 @@ func (s *Store) BlockedKeys(ctx context.Context, b storage.Box, version string, 
 		}
 	}
 	slices.SortFunc(blocked, func(a, b *order) int { return cmp.Compare(a.first().seq, b.first().seq) })
+	found.Total = len(blocked)
 	for _, rows := range blocked[:min(len(blocked), limit)] {
 		found.Keys = append(found.Keys, storage.BlockedKey{Head: rows.first().row.ID, Waiting: rows.count - 1})
 	}

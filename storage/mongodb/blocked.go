@@ -2,6 +2,7 @@ package mongodb
 
 import (
 	"context"
+	"slices"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
@@ -17,6 +18,9 @@ type blockedKeys struct {
 		Head uuid `bson:"head"`
 		Rows int  `bson:"rows"`
 	} `bson:"keys"`
+	Blocked []struct {
+		Keys int `bson:"keys"`
+	} `bson:"blocked"`
 }
 
 // BlockedKeys implements storage.Inspector.
@@ -35,26 +39,29 @@ func (s *Store) BlockedKeys(ctx context.Context, table storage.Box, version stri
 			queues = under(version)
 		}
 		first := func(field string) bson.M { return bson.M{"$first": "$" + field} }
-		keys := pipeline{
+		blocked := pipeline{
 			{"$group": bson.M{
 				"_id": bson.A{"$ordered", "$key"}, "rows": bson.M{"$sum": 1},
 				"head": first("_id"), "seq": first("seq"), "status": first("status"), "due": first("due"),
 			}},
 			{"$match": bson.M{"rows": bson.M{"$gt": 1}, "$or": bson.A{bson.M{"status": storage.Failed}, bson.M{"due": bson.M{"$gt": now}}}}},
-			{"$sort": fields("seq")},
-			{"$limit": limit},
 		}
+		keys := slices.Concat(blocked, pipeline{{"$sort": fields("seq")}, {"$limit": limit}})
+		total := slices.Concat(blocked, pipeline{{"$count": "keys"}})
 		results, err := aggregate[blockedKeys](ctx, b.Collection, indexOrdered, pipeline{
 			{"$match": bson.M{"ordered": queues}},
 			{"$sort": fields("ordered", "key", "seq")},
 			{"$limit": most + 1},
 			{"$project": fields("ordered", "key", "seq", "status", "due")},
-			{"$facet": bson.M{"scanned": pipeline{{"$count": "rows"}}, "keys": keys}},
+			{"$facet": bson.M{"scanned": pipeline{{"$count": "rows"}}, "keys": keys, "blocked": total}},
 		})
 		if err != nil || len(results) == 0 {
 			return found, err
 		}
 		found.Partial = len(results[0].Scanned) > 0 && results[0].Scanned[0].Rows > most
+		if len(results[0].Blocked) > 0 {
+			found.Total = results[0].Blocked[0].Keys
+		}
 		for _, k := range results[0].Keys {
 			found.Keys = append(found.Keys, storage.BlockedKey{Head: storage.ID(k.Head), Waiting: k.Rows - 1})
 		}

@@ -25,14 +25,14 @@ func inspectBlockedKeys(e *env) {
 		storage.Outcome{ID: behind[4].ID, Kind: storage.Retry, After: time.Hour})
 	want := []storage.BlockedKey{{Head: heads[0].ID, Waiting: 2}, {Head: heads[1].ID, Waiting: 1}, {Head: heads[2].ID, Waiting: 1}}
 	for _, limit := range []int{2, 10} {
-		if got := blocked(storage.Inbox, 100, limit); got.Partial || !slices.Equal(got.Keys, want[:min(limit, len(want))]) {
+		if got := blocked(storage.Inbox, 100, limit); got.Partial || got.Total != len(want) || !slices.Equal(got.Keys, want[:min(limit, len(want))]) {
 			e.Errorf("with a limit of %d, got %+v, want the first of %+v", limit, got, want)
 		}
 	}
 	if got := blocked(storage.Inbox, 3, 10); !got.Partial && !slices.Equal(got.Keys, want) {
 		e.Errorf("a bounded scan gives %+v, and is not partial", got)
 	}
-	if got := blocked(storage.Outbox, 100, 10); got.Partial || len(got.Keys) > 0 {
+	if got := blocked(storage.Outbox, 100, 10); got.Partial || got.Total+len(got.Keys) > 0 {
 		e.Errorf("the empty outbox gives %+v", got)
 	}
 }

@@ -13,6 +13,7 @@ func reserveCases() []testCase {
 		{"reserve/only-failed", "Reserve changes only failed terminal rows that match, and EndReservation only those with its mark.", reserveOnlyFailed},
 		{"reserve/unfinished", "Filter.Unfinished keeps a change from a row that has become terminal.", reserveUnfinished},
 		{"reserve/disown", "After Disown, the former owner of an unfinished row can store no outcome, and any member can take it.", reserveDisown},
+		{"reserve/recall", "After Recall, a retrying row and a terminal one that was due have no owner, and allow Requeue.", reserveRecall},
 	}
 }
 
@@ -149,4 +150,34 @@ func reserveDisown(e *env) {
 	taken, err := e.join(storage.Inbox).TakeOver(e.op(), storage.Query{IDs: []storage.ID{due.ID}})
 	e.must(err, "TakeOver")
 	e.wantIDs("taken", idsOf(taken), due.ID)
+}
+
+func reserveRecall(e *env) {
+	m := e.join(storage.Inbox)
+	recs := e.deliveries(6, "g", "s")
+	retrying, keyed, terminal, held := recs[0], recs[1], recs[2], recs[3]
+	keyed.Key = "a"
+	held.Key = "b"
+	e.accept(m, recs...)
+	e.mustSettle(m,
+		storage.Outcome{ID: retrying.ID, Kind: storage.Retry, Attempt: 2},
+		storage.Outcome{ID: keyed.ID, Kind: storage.Retry, Attempt: 2},
+		storage.Outcome{ID: terminal.ID, Kind: storage.Fail, Attempt: 2, After: time.Hour, Callback: true},
+		storage.Outcome{ID: held.ID, Kind: storage.Retry, Attempt: 2, After: storage.HoldFor(false)},
+		succeed(recs[4]))
+	failedAt := e.mustRead(e.store, storage.Inbox, terminal.ID).UpdatedAt
+	done, err := e.store.Change(e.op(), storage.Recall, storage.Filter{Box: storage.Inbox, IDs: idsOf(recs)})
+	if err != nil {
+		e.Fatalf("Change: %v", err)
+	}
+	e.wantIDs("recalled", done, retrying.ID, keyed.ID, terminal.ID)
+	for _, rec := range recs[:3] {
+		row := e.mustRead(e.store, storage.Inbox, rec.ID)
+		if row.Owner != 0 || row.Retries != 2 || row.Final != (rec == terminal) || row.Refuses(storage.Requeue) != nil || row.DueIn > storage.RecallWait+time.Second {
+			e.Errorf("the recalled row is %+v %+v", row, row.Record)
+		}
+	}
+	if row := e.mustRead(e.store, storage.Inbox, terminal.ID); !row.UpdatedAt.Equal(failedAt) {
+		e.Errorf("Recall moves UpdatedAt from %s to %s", failedAt, row.UpdatedAt)
+	}
 }

@@ -49,6 +49,9 @@ func ComparableKey(stored string) (key string, hashed bool) {
 	return key, strings.HasPrefix(key, hashPrefix)
 }
 
+// UnscopedForms returns the values of UnscopedKey for the stored keys of a message's key. They differ only for a long key.
+func UnscopedForms(key string) (plain, scoped string) { return ids.Short(key), scopable(key) }
+
 // hashPrefix begins a key that was too long to store, as in ids.Short.
 const hashPrefix = "sha256:"
 

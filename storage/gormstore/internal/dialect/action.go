@@ -23,6 +23,10 @@ func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where stri
 	case storage.Disown:
 		set = `owner = NULL`
 		where += `expires_at IS NULL`
+	case storage.Recall:
+		postponed := o.Timestamp(`(` + o.Micros(o.Now()) + ` + ` + strconv.FormatInt(storage.RecallWait.Microseconds(), 10) + `)`)
+		set = `owner = NULL, due_at = CASE WHEN expires_at IS NULL THEN ` + postponed + ` END`
+		where += `(` + o.stateIs(storage.StateRetrying) + ` OR expires_at IS NOT NULL AND due_at IS NOT NULL)`
 	case storage.Cancel:
 		where += `status = 1 AND ` + o.Until(`due_at`) + ` > 0`
 	default:

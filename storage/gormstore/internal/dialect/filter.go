@@ -31,7 +31,9 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 		}
 	}
 	if f.Key != "" {
-		conds = append(conds, `(ordering_key = `+o.Add([]byte(ids.Short(f.Key)), "bytea")+` OR `+o.HeadersContain(wire.KeyHeader(f.Key))+`)`)
+		plain, scoped := wire.UnscopedForms(f.Key)
+		conds = append(conds, `(ordering_key = `+o.Add([]byte(plain), "bytea")+` OR `+o.unscopedKey()+` = `+o.Add([]byte(scoped), "bytea")+
+			` OR `+o.HeadersContain(wire.KeyHeader(f.Key))+`)`)
 	}
 	if f.CorrelationID != "" {
 		conds = append(conds, o.HeadersContain(wire.CorrelationHeader(f.CorrelationID)))
