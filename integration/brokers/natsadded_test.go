@@ -2,6 +2,7 @@ package brokers
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -179,6 +180,32 @@ func TestNATSAddedTopicGetsAMessageThatIsSentMeanwhile(t *testing.T) {
 	harness.Must(t, testwait.Receive(t, "the topic is declared", declared))
 	g.start("a", "b")
 	g.want("meanwhile")
+}
+
+// The Unbind of 0.13.0 did not record how far the topic had been handled.
+func TestNATSTopicOfAnOldUnbindIsNotHandledAgain(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	cfg.Stream = "shop"
+	g := newNATSGroup(t, cfg, true)
+	stop := g.start("a", "b")
+	send(t, g.sender, "b", "handled")
+	g.want("handled")
+	stop()
+	harness.Must(t, g.sender.Unbind(t.Context(), "g.v1", "b"))
+	saved := savedGroupState(t, js)
+	var state map[string]json.RawMessage
+	harness.Must(t, json.Unmarshal(saved.Data, &state))
+	delete(state, "pass")
+	data, err := json.Marshal(state)
+	harness.Must(t, err)
+	_, err = js.Publish(t.Context(), saved.Subject, data)
+	harness.Must(t, err)
+
+	declare(t, g.sender, "g", "a")
+	send(t, g.sender, "b", "after the upgrade")
+	g.start("a", "b")
+	g.want("handled", "after the upgrade")
 }
 
 func TestNATSNewStreamIsNotSkippedAfterAnAddedTopic(t *testing.T) {

@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"os"
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
@@ -21,8 +22,7 @@ func testUnboundTopic(t *testing.T, d *deployment, firstProgram, secondProgram s
 	launch(t, firstProgram, "operator", d.cfg).do("unbind", service.Event{Name: subscribed.ShipTopic})
 
 	second := start(t, secondProgram, "second", d.cfg)
-	// A topic that is bound again starts at the group's position. The second event moves that position
-	// past the first one, so it must reach the broker later.
+	// The second event moves the group's position past the first one, so it must reach the broker later.
 	for _, event := range []service.Event{{Name: "unbound", Key: "k"}, {Name: "still bound"}} {
 		second.do("publish", event)
 		events = append(events, event)
@@ -37,6 +37,11 @@ func testUnboundTopic(t *testing.T, d *deployment, firstProgram, secondProgram s
 	after := service.Event{Name: "after", Key: "k"}
 	second.do("publish", after)
 	events = append(events, after, service.Event{Name: format7.Ship + " after"})
+	current, err := os.Executable()
+	must(t, err)
+	if d.cfg.Broker.Kind == "nats" && secondProgram == current { // elsewhere, the topic starts at the group's position
+		events = append(events, service.Event{Name: format7.Ship + " unbound"})
+	}
 	wantOneEffectEach(t, events, d.drain(len(events)))
 	second.stop()
 }

@@ -96,6 +96,15 @@ func (s *groupState) markHandled(stream *jetstream.StreamInfo) {
 	s.Pass.Until = max(0, stream.State.LastTime.UnixNano())
 }
 
+// markUnknownUnbound covers a state whose Unbind has not recorded its patterns, as in 0.13.0. Any stored message
+// may then have been handled, too long ago for an inbox to know it.
+func (s *groupState) markUnknownUnbound(log jetstream.StreamState) {
+	if s.Unbound != "" && len(s.Pass.Acked) == 0 {
+		s.Pass.Acked = map[string]uint64{"#": s.Acked}
+		s.Pass.Until = max(0, log.LastTime.UnixNano())
+	}
+}
+
 // addPatterns adds patterns to a state that is up to date, and begins a new pass if the group has missed messages
 // of them. consumer is nil if the current pass has none. On a stream of others, the old messages of a topic may
 // have been handled elsewhere, so the group keeps its position.

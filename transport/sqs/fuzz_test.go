@@ -48,7 +48,7 @@ func FuzzRoundTrip(f *testing.F) {
 		}
 		for _, got := range []*transport.Message{received(c.text, c.attributes), received(string(wrapped), nil)} {
 			if !bytes.Equal(got.Body, body) || !maps.Equal(got.Headers, broker.Headers(m)) {
-				t.Fatalf("sent %q, got %q", m, got)
+				t.Fatalf("sent %+v, got %+v", m, got)
 			}
 		}
 	})
@@ -59,7 +59,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add("!", attributeHeaders, "null")
 	f.Fuzz(func(t *testing.T, text, name, value string) {
 		if m := received(text, map[string]string{name: value}); m.ID == "" || m.Topic == "" {
-			t.Fatalf("got %q", m)
+			t.Fatalf("got %+v", m)
 		}
 	})
 }
