@@ -2,7 +2,6 @@ package pgxtx
 
 import (
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/txend"
 )
 
 // dataKey locates the state in a connection's custom data. Keeping it there needs no
@@ -22,17 +22,14 @@ type state struct {
 	escapes atomic.Pointer[ctxtx.Escapes] // of the transaction that its writes bypass, or nil
 }
 
-// watch holds the callbacks for the end of a transaction.
+// watch holds the callbacks for the end of a transaction. The goroutine that ends it calls them, before its Commit or
+// Rollback returns. Nobody does if the connection is closed by hand and never used again; then nothing was committed.
 type watch struct {
+	txend.Notifier
+
 	// several: there may have been statements whose tags were not seen, so that
 	// the last one does not show what became of the transaction.
 	several bool
-	values  sync.Map
-
-	mu        sync.Mutex
-	ended     bool
-	committed bool
-	funcs     []func(committed bool)
 }
 
 // stateOf returns nil for a connection that no Tracer has seen. Unlike a check of the
@@ -68,39 +65,9 @@ func watchOf(conn *pgx.Conn) *watch {
 	return w
 }
 
-// OnEnd implements storage.EndNotifier. f is called by the goroutine that ends
-// the transaction, before its Commit or Rollback has returned; at once, if it
-// has ended already. committed is false only if it is certain that it was
-// rolled back. f is not called if the connection is closed by hand and neither
-// its pool nor a further call on it reports that: then nothing was committed.
-func (w *watch) OnEnd(f func(committed bool)) {
-	w.mu.Lock()
-	done := w.ended
-	if !done {
-		w.funcs = append(w.funcs, f)
-	}
-	w.mu.Unlock()
-	if done {
-		f(w.committed) // not written any more
-	}
-}
-
-// TxValues implements storage.EndNotifier.
-func (w *watch) TxValues() *sync.Map { return &w.values }
-
 func (s *state) end(w *watch, committed bool) {
 	s.open.CompareAndSwap(w, nil)
-	w.mu.Lock()
-	funcs := w.funcs
-	if !w.ended {
-		w.ended = true
-		w.committed = committed
-		w.funcs = nil
-	}
-	w.mu.Unlock()
-	for _, f := range funcs {
-		f(committed)
-	}
+	w.Tell(committed)
 }
 
 // endOf returns the notifier for conn's current transaction, or nil if conn has no

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/internal/util/notify"
@@ -233,22 +232,6 @@ func (c *core) inTx(ctx context.Context, f func(ctx context.Context, tx *sql.Tx)
 		return c.failed(err)
 	}
 	return await.Error(ctx, 0, tx.Commit)
-}
-
-// finishesWithin runs f and waits for it for at most d. After that, f continues in the
-// background.
-func finishesWithin(d time.Duration, f func()) bool {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		f()
-	}()
-	select {
-	case <-done:
-		return true
-	case <-time.After(d):
-		return false
-	}
 }
 
 // failed has the next operation verify the tables if err suggests that they changed.

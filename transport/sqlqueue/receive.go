@@ -10,6 +10,7 @@ import (
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
 )
@@ -90,7 +91,7 @@ func (r *receiver) enter(ctx context.Context, t *Transport, src transport.Source
 		err = r.join(r)
 	}
 	if err != nil {
-		finishesWithin(endWait, func() { r.deregister(context.WithoutCancel(ctx)) })
+		await.Within(endWait, func() { r.deregister(context.WithoutCancel(ctx)) })
 	}
 	return r.classify(err)
 }
@@ -142,7 +143,7 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 		r.delivering.Store(false)
 		r.inFlight.close()
 		end()
-		finishesWithin(endWait, func() {
+		await.Within(endWait, func() {
 			defer abort()
 			defer time.AfterFunc(endTimeout, abort).Stop()
 			work.Wait()

@@ -33,6 +33,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/capbus/gocap/internal/sqltx/pool/conncheck"
+	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -131,7 +132,7 @@ func (t *Transport) Close() error {
 	}
 	c.mu.Unlock()
 	var err error
-	if finishesWithin(closeWait, func() { err = c.closePool() }) {
+	if await.Within(closeWait, func() { err = c.closePool() }) {
 		return err
 	}
 	c.mu.Lock()
@@ -146,7 +147,7 @@ func (t *Transport) Close() error {
 
 // closePool lets the receivers clean up first.
 func (c *core) closePool() error {
-	finishesWithin(endTimeout, c.ended.Wait)
+	await.Within(endTimeout, c.ended.Wait)
 	if c.db == nil || c.cfg.DB != nil { // db is not set after Close
 		return nil
 	}

@@ -11,7 +11,8 @@ import (
 
 // New returns a UUIDv7 (RFC 9562): milliseconds of Unix time, then 74 random
 // bits. It never waits and does not fail: a clock that steps back makes ids
-// that sort earlier, not ids that collide.
+// that sort earlier, not ids that collide. uuid.NewV7 remembers its last time for the whole process, so in a test
+// with testing/synctest its ids would depend on the clocks of parallel tests.
 func New() [16]byte {
 	var id [16]byte
 	binary.BigEndian.PutUint64(id[:], uint64(time.Now().UnixMilli())<<16)

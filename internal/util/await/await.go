@@ -11,20 +11,32 @@ import (
 // the end of ctx. If it has not, f continues in the background. The grace period lets
 // a cancelled call clean up, unless its server is silent.
 func Done(ctx context.Context, grace time.Duration, f func()) bool {
+	done := start(f)
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+		return closesWithin(grace, done)
+	}
+}
+
+// Within is Done for a call that has no context.
+func Within(limit time.Duration, f func()) bool { return closesWithin(limit, start(f)) }
+
+func start(f func()) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		f()
 	}()
+	return done
+}
+
+func closesWithin(limit time.Duration, done <-chan struct{}) bool {
 	select {
 	case <-done:
 		return true
-	case <-ctx.Done():
-	}
-	select {
-	case <-done:
-		return true
-	case <-time.After(grace):
+	case <-time.After(limit):
 		return false
 	}
 }
