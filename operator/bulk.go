@@ -51,7 +51,7 @@ func (f ProgressFunc) Report(soFar Result) { f(soFar) }
 // A filter without States also matches groups in which the message succeeded, and
 // their handlers run again. To repair failures, use RetryMatching.
 func (o *Operator) RequeueMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
-	return o.matching(ctx, ActionRequeue, f, b)
+	return o.resumable(ctx, ActionRequeue, f, b)
 }
 
 // CancelMatching is like Cancel, for the messages that match f, as RequeueMatching.

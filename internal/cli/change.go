@@ -203,6 +203,9 @@ func (a *app) plan(ctx context.Context, all *services, c *change, ids []string) 
 		if name := s.db.Service(); name != "" && !slices.Contains(c.services, name) {
 			c.services = append(c.services, name)
 		}
+		if began := s.planned.Resumes; !began.IsZero() {
+			a.notef("This resumes the replay that began at %s, and leaves out the messages that have run since.", began.UTC().Format(time.RFC3339))
+		}
 		total.add(s.planned)
 		if c.limit > 0 && total.Done >= c.limit {
 			return steps[:i+1], total, nil

@@ -99,7 +99,7 @@ func table() []row {
 		// What people do to messages, on the storage alone.
 		{pkg: "operator", ours: helpers("storage", "transport", "internal/metadata", "internal/schedule", "operator/internal/*", "internal/metadata/groupdef", "internal/metadata/overdue", "internal/metadata/reservation", "internal/metadata/sagamarker", "internal/metadata/sagastore", "saga/sagastate"), testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/*", ours: downFrom("message"), mods: []string{modText}},
-		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
+		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "cap/captest", "operator", "subscribe", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// Options, and the facade.
 		{pkg: ".", ours: library(), files: []fileRow{{names: []string{"loadfile.go"}, mods: []string{modText}}}},
