@@ -22,7 +22,8 @@ public class KafkaWarehouse {
   public static void main(String[] args) throws Exception {
     var participant = new Participant();
     Map<String, Object> reading = Map.of("bootstrap.servers", BROKERS, "group.id", PREFIX + "warehouse",
-        "auto.offset.reset", "earliest", "enable.auto.commit", false, "metadata.max.age.ms", 1000);
+        "auto.offset.reset", "earliest", "enable.auto.commit", false, "metadata.max.age.ms", 1000,
+        "allow.auto.create.topics", false); // the publisher creates them, with safe settings
     try (var consumer = new KafkaConsumer<>(reading, new StringDeserializer(), new StringDeserializer());
         var producer = new KafkaProducer<>(Map.of("bootstrap.servers", BROKERS), new StringSerializer(), new StringSerializer())) {
       consumer.subscribe(Stream.of("order.returned", "stock.reserve", "stock.release", "stock.ship").map(PREFIX::concat).toList());
