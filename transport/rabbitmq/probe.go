@@ -92,7 +92,8 @@ func probeQueue(ctx context.Context, co *conn, name string) (found queueSettings
 		if match == nil || asked[match[1]] {
 			return found, nil
 		}
-		setting, value, kind := match[1], match[2], match[3]
+		setting := match[1]
+		value := match[2]
 		asked[setting] = true
 		switch setting {
 		case "durable":
@@ -103,7 +104,7 @@ func probeQueue(ctx context.Context, co *conn, name string) (found queueSettings
 			found.deliveryLimit = value
 			return found, nil
 		default:
-			args[setting] = argumentOf(value, kind)
+			args[setting] = argumentOf(value, match[3])
 		}
 	}
 }
