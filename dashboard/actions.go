@@ -97,7 +97,12 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	case a == operator.ActionRestoreWorkers:
 		result, err = op.RestoreWorkers(ctx, r.subscription())
 	case a == operator.ActionEdit:
-		result, err = d.applyEdit(ctx, r, op)
+		s := d.applyEdit(ctx, r, op)
+		if s.running {
+			return d.showResult(ctx, r, s.result)
+		}
+		result = s.result
+		err = s.err
 		next = r.link("message", "box", operator.Received.String(), "id", id)
 	case a == operator.ActionResume:
 		result, err = op.Resume(ctx, group)

@@ -17,6 +17,7 @@ type editPage struct {
 	Problem   string
 	Diff      []textdiff.Part // set if the page asks for confirmation
 	Overtaken overtakenList   // has the message if its retry needs a confirmation of its own
+	Search    string          // the parameter that waits on, while Overtaken is not known yet
 }
 
 // Encoded returns the text in a form that no browser changes.
@@ -68,7 +69,7 @@ func (d *Dashboard) edit(ctx context.Context, r *request) error {
 	}
 	p := editPage{Message: m, Digest: e.Digest, Text: string(e.Body)}
 	switch err := e.Check(m); {
-	case !r.Form.Has("text"):
+	case !r.Form.Has("text") && !r.Form.Has("search"):
 	case errors.Is(err, operator.ErrChanged):
 		return &statusError{http.StatusConflict, "nothing was changed: somebody else has edited the message meanwhile"}
 	case err != nil:
@@ -76,27 +77,38 @@ func (d *Dashboard) edit(ctx context.Context, r *request) error {
 		return renderStatus(d, r, http.StatusBadRequest, "edit", p)
 	default:
 		p.Diff = textdiff.Summary(string(m.Body), p.Text)
-		if p.Overtaken, err = r.overtakersOf(ctx, m, e); err != nil {
+		if err := d.checkEditOrder(ctx, r, e, &p); err != nil {
 			return err
 		}
 	}
 	return render(d, r, "edit", p)
 }
 
-func (r *request) overtakersOf(ctx context.Context, m *operator.Message, e operator.Edit) (overtakenList, error) {
+// checkEditOrder sets the page's Overtaken or Search.
+func (d *Dashboard) checkEditOrder(ctx context.Context, r *request, e operator.Edit, p *editPage) error {
 	e.DryRun = true
 	e.ConfirmOvertaken = false
-	planned, err := r.service.op.EditAndRetry(ctx, m.ID, e)
+	id := p.Message.ID
+	planned, search, err := d.awaitSearch(ctx, r, query{"service": {r.serviceName()}, "id": {id}}, func(ctx context.Context) (operator.Result, error) {
+		return r.service.op.EditAndRetry(ctx, id, e)
+	})
 	if err != nil {
-		return overtakenList{}, err
+		return err
 	}
-	return r.shortList(ctx, planned.Overtaken, planned.Refusals, nil)
+	p.Search = search
+	p.Overtaken, err = r.shortList(ctx, planned.Overtaken, planned.Refusals, nil)
+	return err
 }
 
-func (d *Dashboard) applyEdit(ctx context.Context, r *request, op *operator.Operator) (operator.Result, error) {
+// applyEdit is detached like the retry of one message.
+func (d *Dashboard) applyEdit(ctx context.Context, r *request, op *operator.Operator) changeState {
 	m, e, err := d.readEdit(ctx, r)
 	if err != nil {
-		return operator.Result{}, err
+		return changeState{err: err}
 	}
-	return op.EditAndRetry(ctx, m.ID, e)
+	run := func(ctx context.Context, b operator.Bulk) (operator.Result, error) {
+		e.Progress = b.Progress
+		return op.EditAndRetry(ctx, m.ID, e)
+	}
+	return d.detach(ctx, run, operator.Bulk{}, retryWait)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -173,5 +174,46 @@ func TestNoActionIsOfferedThatWouldChangeNothing(t *testing.T) {
 		must(s.T, err)
 		s.wantNone(s.get("messages?group=billing&state=failed", "Delete all"), "Retry all", "Retry…", "Erase all", "Erase…")
 		s.wantNone(s.get("failures", "erased this message"), "Retry all")
+	})
+}
+
+func TestAnEditAnswersWhileItSearchesForLaterMessages(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"}, cap.WithKey("alone"))
+		var searches atomic.Int64
+		s.configure(dashboard.Config{AllowEdit: true, Storage: faultstore.Wrap(s.store, faultstore.Hooks{
+			List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+				if len(p.OrderingKeys) > 0 {
+					searches.Add(1)
+					time.Sleep(10 * time.Second)
+				}
+				return s.store.List(ctx, f, p)
+			},
+		})})
+		post := func(target string, form url.Values) (page, location string) {
+			start := time.Now()
+			w := s.post(target, form)
+			if took := time.Since(start); took > 2*time.Second {
+				s.Fatalf("%s takes %v", target, took)
+			}
+			return w.Body.String(), w.Header().Get("Location")
+		}
+		m := s.failedIn("billing")[0]
+		page, _ := post("edit?id="+m.ID, url.Values{"digest": {m.BodyDigest()}, "text": {"{}"}})
+		for strings.Contains(page, "data-continue") {
+			s.wantNone(page, ">Confirm<")
+			_, form, _ := strings.Cut(page, "data-continue")
+			page, _ = post(s.find(form, "edit?"), fields(form))
+		}
+		if searches.Load() != 1 {
+			s.Errorf("the later messages were searched %d times", searches.Load())
+		}
+		_, form, _ := strings.Cut(page, `id="scan"`)
+		_, progress := post(s.find(form, "apply?"), fields(form))
+		s.get(progress, "running")
+		time.Sleep(time.Minute)
+		s.get(progress, "finished", `id="count">1<`)
+		s.wantRuns(1, 1)
 	})
 }

@@ -103,7 +103,7 @@ func (d *Dashboard) overtaken(ctx context.Context, r *request) error {
 		return err
 	}
 	op, after := r.service.op.WithScanTime(searchListTime), r.Form.Get("after")
-	found, search, err := d.awaitSearch(ctx, r, func(ctx context.Context) (operator.Result, error) {
+	found, search, err := d.awaitSearch(ctx, r, query(r.Form), func(ctx context.Context) (operator.Result, error) {
 		l, err := op.ListOvertaken(ctx, f, after)
 		return operator.Result{Refusals: l.Messages, Next: l.Next}, err
 	})

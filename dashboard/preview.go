@@ -71,13 +71,13 @@ func (d *Dashboard) preview(ctx context.Context, r *request, run bulkChange) (_ 
 		result, err := count(ctx)
 		return result, "", err
 	}
-	return d.awaitSearch(ctx, r, count)
+	return d.awaitSearch(ctx, r, query(r.Form).without(carriedSums()...), count)
 }
 
-// awaitSearch is preview for work that cannot stop while it searches for later messages.
-func (d *Dashboard) awaitSearch(ctx context.Context, r *request, count func(context.Context) (operator.Result, error)) (_ operator.Result, search string, _ error) {
+// awaitSearch is preview for work that cannot stop while it searches for later messages. Its result depends only on the parameters in of.
+func (d *Dashboard) awaitSearch(ctx context.Context, r *request, of query, count func(context.Context) (operator.Result, error)) (_ operator.Result, search string, _ error) {
 	search = cmp.Or(r.Form.Get("search"), rand.Text())
-	key := query(r.Form).without(carriedSums()...).Link(r.page, "search", search)
+	key := of.Link(r.page, "search", search)
 	p, err := d.searches.join(ctx, &d.jobs, key, count)
 	if err != nil {
 		return operator.Result{}, "", err
