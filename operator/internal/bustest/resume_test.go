@@ -34,7 +34,7 @@ func TestInterruptedReplayResumes(t *testing.T) {
 		}
 		// replay is that of the command line with --since, which counts first.
 		replay := func(ctx context.Context, since time.Duration, b operator.Bulk) (operator.Result, error) {
-			captest.Drain(t, bus)
+			captest.Drain(t, bus) //nolint:contextcheck // it uses the test's
 			time.Sleep(time.Minute)
 			f := operator.Filter{Box: operator.Received, Topic: "order", AddedFrom: time.Now().Add(-since)}
 			counted, err := op.Replay(ctx, f, operator.Bulk{DryRun: true, Most: b.Most})
