@@ -11,7 +11,6 @@ import (
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 const (
@@ -138,7 +137,7 @@ func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRo
 
 // wholeKey returns the key of a message with content. A long one is stored as a digest, which finds only some of its messages.
 func wholeKey(m *operator.Message) string {
-	key := m.Headers[transport.HeaderKey]
+	key := m.Headers["cap-key"]
 	if plain, scoped := wire.UnscopedForms(key); m.Key == plain || m.Key == scoped {
 		return key
 	}

@@ -155,7 +155,10 @@ func reserveDisown(e *env) {
 func reserveRecall(e *env) {
 	m := e.join(storage.Inbox)
 	recs := e.deliveries(6, "g", "s")
-	retrying, keyed, terminal, held := recs[0], recs[1], recs[2], recs[3]
+	retrying := recs[0]
+	keyed := recs[1]
+	terminal := recs[2]
+	held := recs[3]
 	keyed.Key = "a"
 	held.Key = "b"
 	e.accept(m, recs...)
