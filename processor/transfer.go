@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 
@@ -74,8 +73,7 @@ func (d *Dispatcher) transferOrFail(work context.Context, stage *engine.Stage, r
 		return
 	}
 	if err != nil && work.Err() == nil && !lease.Over() {
-		d.cfg.Log.Warn(work, "passing messages to a worker in another process failed; retrying", topic, slog.String("topic", topic), slog.Any("err", err))
-		stage.Record(err, d.retry.cfg.PollInterval)
+		stage.Report(work, err, d.retry.cfg.PollInterval)
 	} else {
 		stage.Record(nil, 0)
 	}

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -91,7 +90,7 @@ func (e *Executor) claim(ctx context.Context, rs []*Row) (map[storage.ID]*storag
 	stage.End(err, renewer.Lease()/3)
 	cancel()
 	if err != nil && ctx.Err() == nil {
-		e.cfg.Log.Warn(ctx, "claiming messages failed; retrying", "", slog.Int("rows", len(rs)), slog.Any("err", err))
+		stage.Warn(ctx, err)
 		backoff.Sleep(ctx, 100*time.Millisecond)
 	}
 	byID := make(map[storage.ID]*storage.Record, len(claimed))

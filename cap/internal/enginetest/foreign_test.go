@@ -110,7 +110,7 @@ func TestStopDuringAComparisonIsNoWarningAndKeepsTheMessage(t *testing.T) {
 		}()
 		<-comparing
 		testrig.MustDo(t, stopping.Stop(t.Context()))
-		if log.Has("messages not stored") {
+		if log.Has("background step failed") {
 			t.Errorf("the stop was logged as a failure:\n%s", log.String())
 		}
 		if <-sent == nil {

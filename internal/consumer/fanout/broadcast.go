@@ -135,12 +135,10 @@ func (b *Broadcast) poll(ctx context.Context) error {
 	} else if !complete {
 		b.miss(ctx, errBehind)
 	}
-	b.cfg.Polling.Record(err, b.cfg.PollInterval+engine.StatementTimeout)
+	b.cfg.Polling.Report(ctx, err, b.cfg.PollInterval+engine.StatementTimeout)
 	if err == nil {
 		b.cursor = next
 		b.checkRate()
-	} else if ctx.Err() == nil {
-		b.cfg.Tables.log.Warn(ctx, "polling for broadcasts failed; retrying", "", slog.String("group", b.cfg.Group), slog.Any("err", err))
 	}
 	return err
 }

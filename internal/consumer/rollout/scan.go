@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -39,9 +38,10 @@ func (ro *Rollout) moveLoop(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		ro.cfg.Renewer.Stage("checking for changed subscriptions in").Record(err, unservedWait)
-		if err != nil && !lease.Over() {
-			ro.cfg.Log.Warn(ctx, "checking for messages of changed subscriptions failed; retrying", "", slog.Any("err", err))
+		stage := ro.cfg.Renewer.Stage("checking for changed subscriptions in")
+		stage.Record(err, unservedWait)
+		if !lease.Over() {
+			stage.Warn(ctx, err)
 		}
 		if err != nil {
 			wait = 0
