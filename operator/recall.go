@@ -31,7 +31,7 @@ func (o *Operator) standingStill(ctx context.Context, box Box, rows []*storage.R
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(rows), func(row *storage.Row) bool { return !stopped.covers(row) }), nil
+	return slices.DeleteFunc(slices.Clone(rows), func(row *storage.Row) bool { return !stopped.allowsRecall(row) }), nil
 }
 
 // recallWithdrawn ends the wait of those listed rows that await an owner who stands still, and updates them.

@@ -10,12 +10,14 @@ import (
 )
 
 // Begin is the last step before an attempt for rows of one lease. It returns those that must not
-// start, which the caller releases: an operator has withdrawn them, or they are no longer owned.
+// start, which the caller releases: an operator has withdrawn them or may have changed them, or they are no longer owned.
 //
 // It claims the rows that were recovered from a crash, so that the next crash counts against
 // them. The caller must therefore have nothing else to wait for, such as a worker or a permit.
 func (e *Executor) Begin(ctx context.Context, rs ...*Row) (refused []*Row) {
-	ended := func() bool { return ctx.Err() != nil || rs[0].Lease.Over() }
+	ended := func() bool {
+		return ctx.Err() != nil || rs[0].Lease.Over() || slices.ContainsFunc(rs, (*Row).isOutdated)
+	}
 	if r := rs[0]; r.claim == alone && e.limited(r) && !e.awaitTrial(ctx, r) {
 		return rs
 	}
