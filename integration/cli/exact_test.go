@@ -212,3 +212,26 @@ func TestAMessageThatComesDueInAPauseIsRepairedInItsPlace(t *testing.T) {
 		})
 	}
 }
+
+func TestAMessageThatIsRefusedForAnotherReasonAfterTheCountIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	release := make(chan struct{})
+	s := startService(t, "sqlite", newQueue(), harness.Subscribe("price", func(ctx context.Context, price string) error {
+		if price == "slow" {
+			select {
+			case <-release:
+			case <-ctx.Done():
+			}
+		}
+		return subscribe.Reject(errors.New("outage"))
+	}))
+	s.publish("price", "old", cap.WithKey("a"))
+	s.publish("price", "other", cap.WithKey("b"))
+	s.publish("price", "slow", cap.WithKey("a"))
+	s.waitForRows(operator.Failed, 2)
+	s.waitForRows(operator.Scheduled, 1)
+	s.confirmLate("retry --all", func() {
+		close(release)
+		s.waitForRows(operator.Failed, 3)
+	}).has("Retried 1 failed message", "refused 1 message")
+}

@@ -155,10 +155,12 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 			confirmed := operator.Bulk{Most: s.planned.Done, Through: s.planned.Through, ConfirmReplay: true, ConfirmOvertaken: c.overtaken, Progress: progress}
 			result, err = c.apply(s.db.Operator, ctx, s.filter, confirmed)
 		}
-		total.add(withPlannedRefusals(result, s.planned))
 		if err != nil {
+			total.add(withPlannedRefusals(result, s.planned))
 			break
 		}
+		result.AlreadyDue = max(result.AlreadyDue, s.planned.AlreadyDue) // Through has the refused messages, but not these
+		total.add(result)
 	}
 	if err != nil && total.Done == 0 {
 		return err
