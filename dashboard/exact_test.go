@@ -217,3 +217,15 @@ func TestAnEditAnswersWhileItSearchesForLaterMessages(t *testing.T) {
 		s.wantRuns(1, 1)
 	})
 }
+
+func TestAChineseOverviewTranslatesTheHealthNotes(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		_, err := s.op.Pause(s.Context(), "mail", operator.PauseOptions{})
+		must(s.T, err)
+		time.Sleep(time.Minute)
+		s.get("?exact=1", "messages have failed permanently", "`gocap resume` or the dashboard")
+		s.wantNone(s.get("?exact=1&lang=zh", "已永久失败", "或控制台恢复"), "have failed permanently", "was paused by")
+	})
+}

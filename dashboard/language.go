@@ -17,6 +17,8 @@ type language struct {
 	tag   string
 	texts map[string]string
 	pages map[string]*template.Template
+
+	healthPhrases []healthPhrase
 }
 
 func loadLanguages() (map[string]*language, error) {
@@ -26,6 +28,9 @@ func loadLanguages() (map[string]*language, error) {
 		return nil, err
 	}
 	if err := json.Unmarshal(chinese, &all["zh"].texts); err != nil {
+		return nil, err
+	}
+	if all["zh"].healthPhrases, err = loadHealthPhrases("zh.health.json"); err != nil {
 		return nil, err
 	}
 	entries, err := files.ReadDir("templates")
@@ -55,7 +60,7 @@ func loadLanguages() (map[string]*language, error) {
 func (l *language) funcs() template.FuncMap {
 	return template.FuncMap{
 		"lang": func() string { return l.tag },
-		"t":    l.translate, "reason": l.reason, "offers": offers, "duration": l.duration, "precise": l.precise, "interval": l.interval, "spelled": l.spelled, "relative": l.relative,
+		"t":    l.translate, "reason": l.reason, "health": l.health, "offers": offers, "duration": l.duration, "precise": l.precise, "interval": l.interval, "spelled": l.spelled, "relative": l.relative,
 		"utc":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 		"iso":    func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 		"number": number, "backlog": backlog, "plus": func(a, b int) int { return a + b },

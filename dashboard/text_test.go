@@ -11,6 +11,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
 )
@@ -75,6 +76,38 @@ func TestEveryRefusalIsTranslated(t *testing.T) {
 	}
 	if got := languages["zh"].reason(`state: unknown parameter "a: not valid"`); got != `state: 未知的参数 "a: not valid"` {
 		t.Errorf("a text with a value is translated as %q", got)
+	}
+}
+
+func TestHealthReasonsAndNotesAreTranslated(t *testing.T) {
+	t.Parallel()
+	languages, err := loadLanguages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, phrase := range languages["zh"].healthPhrases {
+		if strings.Count(phrase.translation, "%") != phrase.english.NumSubexp() {
+			t.Errorf("%s is translated as %q", phrase.english, phrase.translation)
+		}
+	}
+	for _, heading := range condition.Headings() {
+		if zh := languages["zh"].health(string(heading) + ": details"); strings.Contains(zh, string(heading)) || !strings.HasSuffix(zh, ": details") {
+			t.Errorf("%q is translated as %q", heading, zh)
+		}
+	}
+	source, err := os.ReadFile("../internal/monitor/health.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	formats := regexp.MustCompile(`(?:\breason\([^\n]*?, |reasons, fmt.Sprintf\()"([^"]*[a-z]{3}[^"]*)"`).FindAllStringSubmatch(string(source), -1)
+	if len(formats) < 9 {
+		t.Errorf("only %d reasons were found", len(formats))
+	}
+	for _, m := range formats {
+		text := strings.ReplaceAll(m[1], "%s", "7")
+		if zh := languages["zh"].health(text); regexp.MustCompile(`[a-z]`).MatchString(zh) || languages["en"].health(text) != text {
+			t.Errorf("%q is translated as %q", text, zh)
+		}
 	}
 }
 

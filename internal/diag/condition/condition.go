@@ -49,7 +49,8 @@ const (
 	ArrivalOrder      Kind = "the order of their arrival"
 )
 
-func headings() []Kind {
+// Headings returns the kinds that are headings.
+func Headings() []Kind {
 	return []Kind{Backlog, Starved, Conflicts, Overrun, Expiring, Failing, EarlierRows, PoolShort, PoolCrowded, LeasesExpire}
 }
 
@@ -76,8 +77,8 @@ type Note struct {
 // Decode returns the meaning of a text, which can be about one of the known subscriptions. The first phrase and the
 // first name count, because a text can end with the error of a handler.
 func Decode(text string, known []Subject) Note {
-	n := Note{Kind: first(text, slices.Concat(headings(), Phrases()), func(k Kind) string { return string(k) })}
-	n.Headed = slices.Contains(headings(), n.Kind) && strings.HasPrefix(text, string(n.Kind)+": ")
+	n := Note{Kind: first(text, slices.Concat(Headings(), Phrases()), func(k Kind) string { return string(k) })}
+	n.Headed = slices.Contains(Headings(), n.Kind) && strings.HasPrefix(text, string(n.Kind)+": ")
 	n.Subject = first(text, known, func(s Subject) string { return Subscription(s.Subscriber, s.Group) })
 	if n.Subject.Group == "" {
 		n.Subject.Group = first(text, known, func(s Subject) string { return "group " + s.Group + " " }).Group
