@@ -2,14 +2,18 @@ package pgx
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/saga"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -91,4 +95,56 @@ func TestSagaCompensatesInATenantRole(t *testing.T) {
 		t.Errorf("the saga is %v: %v", state.Status, err)
 	}
 	s.wantEffects(t, 0, []string{"reserved 1", "released 1"})
+}
+
+func TestTenantsIDsAreToldApartIfTheHookSetsTheRole(t *testing.T) {
+	t.Parallel()
+	s := newService(t, func(c *pgxpool.Config) {
+		c.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			role := "none"
+			if cap.TenantFromContext(ctx) != "" {
+				role = c.ConnConfig.Database + "_tenant"
+			}
+			_, err := conn.Exec(ctx, "SELECT set_config('role', $1, false)", role)
+			return true, err
+		}
+	})
+	s.asTenant(t, nil)
+	bus := s.start(t, func(o *cap.Options) { o.TenantHeader = "tenant" })
+	publish := func(tenant string) error {
+		ctx := cap.ContextWithTenant(t.Context(), tenant)
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+			return bus.Publish(ctx, tx, "t", tenant, cap.WithID(cap.IDFor("t", "7")), cap.WithDelay(time.Hour))
+		})
+	}
+	harness.Must(t, publish("acme"))
+	if err := publish("acme"); !errors.Is(err, cap.ErrDuplicate) {
+		t.Errorf("the same tenant got %v", err)
+	}
+	if err := publish("zeta"); !errors.Is(err, storage.ErrOtherTenant) {
+		t.Errorf("another tenant got %v", err)
+	}
+}
+
+func TestHandlerInATenantRoleTellsItsOwnIDsApart(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	handle := pgxstore.Handle(func(ctx context.Context, tx pgx.Tx, _ string) error {
+		for _, c := range []struct {
+			tenant string
+			tx     cap.Tx
+			want   error
+		}{{"acme", nil, nil}, {"acme", nil, cap.ErrDuplicate}, {"zeta", nil, storage.ErrOtherTenant}, {"zeta", tx, storage.ErrOtherTenant}} {
+			err := cap.Publish(cap.ContextWithTenant(ctx, c.tenant), c.tx, "digest", "", cap.WithID(cap.IDFor("digest", "7")), cap.WithDelay(time.Hour))
+			if !errors.Is(err, c.want) {
+				t.Errorf("%s got %v, want %v", c.tenant, err, c.want)
+			}
+		}
+		_, err := tx.Exec(ctx, "INSERT INTO effects (id) VALUES (current_user)")
+		return err
+	})
+	bus := s.start(t, s.asTenant(t, func(*cap.Message) string { return "acme" }), func(o *cap.Options) { o.TenantHeader = "tenant" },
+		harness.WithSubscriptions(harness.Subscribe("t", handle)))
+	s.publish(t, bus, "t", []string{"1"})
+	s.wantEffects(t, 1, []string{s.pool.Config().ConnConfig.Database + "_tenant"})
 }

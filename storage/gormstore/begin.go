@@ -56,7 +56,7 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 	}
 	level := s.isolation(ctx)
 	t := &inboxTx{ctx: ctx, success: ahead.Statement{Kind: ahead.Success}}
-	t.writer = &writer{s: s, readCommitted: level == sql.LevelReadCommitted}
+	t.writer = &writer{s: s, readCommitted: level == sql.LevelReadCommitted, fromBegin: true}
 	if err := t.beginReal(ctx, level); err != nil {
 		return nil, err
 	}
