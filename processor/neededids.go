@@ -40,16 +40,14 @@ func (c *Collector) newIDGuard(version string) *idGuard {
 func (g *idGuard) protect(p *storage.Purge) (extended func() int) {
 	count := 0
 	if p.Box == storage.Outbox {
-		p.Extension = g.long
+		p.Extension = max(g.long, time.Since(g.begun)) // or the same rows could keep a long round from ending
 		if g.shortLeft > 0 {
 			p.Extension = shortExtension
 		}
 		p.Needed = func(ctx context.Context, expired []storage.SentID) ([]storage.ID, error) {
 			needed, err := g.needed(ctx, expired)
 			g.shortLeft -= len(needed)
-			if time.Since(g.begun) < g.long { // after that, the same rows could keep the round from ending
-				count = len(needed)
-			}
+			count = len(needed)
 			return needed, err
 		}
 	}

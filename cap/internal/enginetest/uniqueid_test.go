@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/internal/testrig"
 	"github.com/capbus/gocap/internal/message/lasterror"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -138,6 +139,32 @@ func TestManyWaitingJobsDoNotKeepOtherRowsInTheOutbox(t *testing.T) {
 		testrig.Elapse(retention + 90*time.Second)
 		rows := r.Store.Records(storage.Outbox)
 		if len(rows) != jobs || slices.ContainsFunc(rows, func(rec *storage.Record) bool { return rec.Topic != "job" }) {
+			t.Errorf("the outbox has %d rows, want those of the %d jobs", len(rows), jobs)
+		}
+	})
+}
+
+func TestWaitingJobsDoNotEndALongRoundOfTheCollector(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const jobs, othersPerJob, interval = 40, 4, 5 * time.Minute
+		r := testrig.New(t, cap.Options{})
+		slow := faultstore.Wrap(r.Store, faultstore.Hooks{Purge: func(ctx context.Context, p storage.Purge) (int, error) {
+			testrig.Pause(time.Second)
+			return r.Store.Purge(ctx, p)
+		}})
+		opts := cap.Options{Storage: slow, SucceedMessageExpiredAfter: time.Minute, CollectorCleaningInterval: interval, CollectorBatchSize: 10}
+		later := func(context.Context, int) error { return subscribe.RetryAfter(time.Hour, errors.New("later")) }
+		r = r.Again(t, opts, subscribe.To("job", later), subscribe.To("other", testrig.Discard[int])).Started(t)
+		for i := range jobs {
+			testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "job", i, cap.WithID(cap.NewID())))
+			for range othersPerJob {
+				testrig.MustDo(t, r.Publish(t.Context(), cap.NoTx, "other", i))
+			}
+			testrig.Elapse(time.Second)
+		}
+		testrig.Elapse(2 * interval)
+		if rows := r.Store.Records(storage.Outbox); len(rows) != jobs {
 			t.Errorf("the outbox has %d rows, want those of the %d jobs", len(rows), jobs)
 		}
 	})
