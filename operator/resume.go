@@ -39,7 +39,8 @@ func (u unfinishedReplay) isRepeatedBy(next unfinishedReplay) bool {
 	follows := func(was, is time.Time) bool {
 		return !is.Before(was) && is.Sub(was) <= next.Begun.Sub(u.Begun)+periodSlack
 	}
-	return u.Filter == next.Filter && follows(u.From, next.From) && follows(u.Before, next.Before)
+	overlaps := u.Before.IsZero() || next.From.Before(u.Before)
+	return u.Filter == next.Filter && overlaps && follows(u.From, next.From) && follows(u.Before, next.Before)
 }
 
 // resumable is matching for an action that may run succeeded messages again.

@@ -72,3 +72,42 @@ func TestInterruptedReplayResumes(t *testing.T) {
 		want("a second replay", messages, false)(replay(t.Context(), 2*time.Hour, operator.Bulk{}))
 	})
 }
+
+func TestReplayOfTheNextPeriodDoesNotEndAnInterruptedOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const messages = 540
+		bus := captest.New(t, subscribe.To("order", func(context.Context, int) error { return nil }))
+		op, err := bus.Operator()
+		if err != nil {
+			t.Fatal(err)
+		}
+		period := func(count int) operator.Filter {
+			from := time.Now()
+			for i := range count {
+				if err := bus.Publish(t.Context(), cap.NoTx, "order", i); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(30 * time.Minute)
+			return operator.Filter{Box: operator.Received, Topic: "order", AddedFrom: from, AddedBefore: time.Now()}
+		}
+		earlier := period(messages)
+		later := period(1)
+
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		first, _ := op.Replay(ctx, earlier, operator.Bulk{ConfirmReplay: true, Progress: operator.ProgressFunc(func(soFar operator.Result) {
+			if soFar.Done > 0 {
+				interrupt()
+			}
+		})})
+		captest.Drain(t, bus)
+		if r, err := op.Replay(t.Context(), later, operator.Bulk{ConfirmReplay: true}); err != nil || r.Done != 1 || !r.Resumes.IsZero() {
+			t.Errorf("the next period: %d messages, resuming %v, %v", r.Done, r.Resumes, err)
+		}
+		if r, err := op.Replay(t.Context(), earlier, operator.Bulk{ConfirmReplay: true}); err != nil || r.Done == 0 || first.Done+r.Done != messages {
+			t.Errorf("%d and then %d of %d messages were replayed: %v", first.Done, r.Done, messages, err)
+		}
+	})
+}
