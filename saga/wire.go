@@ -4,11 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"regexp"
 	"slices"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/message/msgtype"
+	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/transport"
 )
@@ -46,6 +49,22 @@ type command struct {
 	ActionResult    json.RawMessage `json:"action_result,omitempty"`
 	Resolves        sagastate.Op    `json:"resolves,omitempty"`
 	Payload         json.RawMessage `json:"payload,omitempty"`
+
+	payloadType reflect.Type // only its sender knows it
+}
+
+// message returns the command with a header that identifies the type of its payload.
+func (c command) message() (wire.Raw, error) {
+	body, err := transport.JSON.Encode(c)
+	return wire.Raw{Body: body, Type: msgtype.Name(reflect.TypeOf(c)), Package: payloadDigest(c.payloadType)}, err
+}
+
+// payloadDigest is the header msgtype.HeaderPackage of a command. That of a list also covers the type's name.
+func payloadDigest(t reflect.Type) string {
+	if t == nil {
+		return ""
+	}
+	return msgtype.Package(reflect.SliceOf(t))
 }
 
 // operation returns the operation that the command runs or resolves.

@@ -2,8 +2,10 @@ package foreign
 
 import (
 	"context"
+	"encoding/json"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -33,12 +35,17 @@ func waitingJob() any {
 // jobError returns the error with which a handler of T fails for the waiting job, or "".
 func jobError[T any](t *testing.T, codec transport.Codec) string {
 	t.Helper()
+	return handlerError[T](t, codec, waitingJob())
+}
+
+func handlerError[T any](t *testing.T, codec transport.Codec, published any) string {
+	t.Helper()
 	handled := 0
 	bus := captest.NewWith(t, func(o *cap.Options) { o.Codec = codec }, subscribe.To("job", func(context.Context, T) error {
 		handled++
 		return nil
 	}))
-	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "job", waitingJob()))
+	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "job", published))
 	captest.Drain(t, bus)
 	op, err := bus.Operator()
 	harness.Must(t, err)
@@ -115,4 +122,71 @@ func TestRenamedFieldOfTheSameTypeIsRefused(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestRenamedFieldInAListIsRefused(t *testing.T) {
+	t.Parallel()
+	var waiting any
+	{
+		type line struct{ ID, Cents int }
+		waiting = []line{{7, 500}}
+	}
+	type line struct{ ID, Price int }
+	if got := handlerError[[]line](t, transport.JSON, waiting); !strings.Contains(got, "Price") {
+		t.Errorf("the error is %q", got)
+	}
+	type otherType line
+	if got := handlerError[[]otherType](t, transport.JSON, waiting); got != "" {
+		t.Errorf("a partial reader has failed: %s", got)
+	}
+}
+
+type generic[T any] struct{ Data T }
+
+// account writes a member without a field, and leaves out its password.
+type account struct{ Name, Password string }
+
+func (a account) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]string{"kind": "account", "Name": a.Name})
+}
+
+func TestOtherMembersAreNoRename(t *testing.T) {
+	t.Parallel()
+	type placed struct{ OrderID, Cents int }
+	type summary struct{ OrderID, Tip int }
+	if got := handlerError[generic[summary]](t, transport.JSON, generic[placed]{placed{7, 500}}); got != "" {
+		t.Errorf("with another type argument: %s", got)
+	}
+	if got := handlerError[account](t, transport.JSON, account{"ann", "secret"}); got != "" {
+		t.Errorf("with MarshalJSON: %s", got)
+	}
+	if got := handlerError[account](t, transport.JSON, formerAccount()); !strings.Contains(got, "Login") {
+		t.Errorf("with MarshalJSON and a renamed field, the error is %q", got)
+	}
+}
+
+func formerAccount() any {
+	type account struct{ Login string }
+	return account{"ann"}
+}
+
+func TestRenamedFieldOfASchedulesPayloadIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		type job struct{ OrderID, AmountCents int }
+		bus := captest.NewWith(t, func(o *cap.Options) {
+			o.Schedules = []cap.Schedule{{Name: "charge", Topic: "job", Every: time.Minute, Payload: waitingJob()}}
+		}, subscribe.To("job", func(_ context.Context, j job) error {
+			t.Errorf("handled %+v", j)
+			return nil
+		}))
+		time.Sleep(90 * time.Second)
+		op, err := bus.Operator()
+		harness.Must(t, err)
+		page, err := op.List(t.Context(), operator.Filter{Box: operator.Received}, operator.Page{})
+		harness.Must(t, err)
+		if len(page.Messages) == 0 || !strings.Contains(page.Messages[0].LastError, "AmountCents") {
+			t.Errorf("the inbox has %+v", page.Messages)
+		}
+	})
 }
