@@ -68,7 +68,9 @@ func TestInboxKeepsTheMessageOfAnotherTenant(t *testing.T) {
 		failed := operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}
 		testrig.Done(t, 2)(r.MustOperator(t).RetryMatching(t.Context(), failed, operator.Bulk{}))
 		testrig.Elapse(3 * time.Second)
-		j.Want(t, "receipt of a", "receipt of b", "receipt of c")
+		if got := j.Sorted(); !slices.Equal(got, []string{"receipt of a", "receipt of b", "receipt of c"}) { // they have no key, and so no order
+			t.Errorf("handled %q", got)
+		}
 	})
 }
 
