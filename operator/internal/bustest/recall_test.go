@@ -60,12 +60,13 @@ func (l *ledger) wantDone(r operator.Result, err error) {
 	must(l.T, errors.Join(err, r.Err()))
 }
 
+// wantBooked takes the entries in alphabetical order.
 func (l *ledger) wantBooked(within time.Duration, want ...string) {
 	l.Helper()
 	time.Sleep(within)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !slices.Equal(l.booked, want) {
+	if !slices.Equal(slices.Sorted(slices.Values(l.booked)), want) {
 		l.Errorf("booked %q, want %q", l.booked, want)
 	}
 }
@@ -133,7 +134,7 @@ func TestAMessageThatHasWaitedForALimitIsRepairedInAPause(t *testing.T) {
 		repair func(*ledger) (operator.Result, error)
 		want   []string
 	}{
-		"edit": {func(l *ledger) (operator.Result, error) { return l.edit("second") }, []string{"first", "edited", "third"}},
+		"edit": {func(l *ledger) (operator.Result, error) { return l.edit("second") }, []string{"edited", "first", "third"}},
 		"delete": {func(l *ledger) (operator.Result, error) {
 			return l.op.Delete(l.Context(), operator.Received, l.read("second").ID)
 		}, []string{"first", "third"}},
@@ -155,7 +156,7 @@ func TestAMessageThatHasWaitedForALimitIsRepairedInAPause(t *testing.T) {
 							_ = l.book(ctx, entry)
 						}
 						return nil
-					}, subscribe.Batch(3, time.Second), subscribe.RateLimit(1, time.Minute)))
+					}, subscribe.Batch(3, time.Second), subscribe.RateLimit(1, time.Minute), subscribe.Unordered()))
 					for _, entry := range []string{"first", "second", "third"} {
 						l.publish("entry", entry)
 					}
