@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -36,13 +37,18 @@ func newGrowingTopic(t *testing.T) *growingTopic {
 
 // publish sends three messages of each key from a new instance, and returns the partition of each key.
 func (g *growingTopic) publish(keyRun int) map[string]int32 {
+	g.t.Helper()
+	return g.publishFrom(g.store, closing(g.t, kafka.New(g.cfg)), keyRun)
+}
+
+func (g *growingTopic) publishFrom(store *memstore.Store, tr transport.Transport, keyRun int) map[string]int32 {
 	t := g.t
 	t.Helper()
 	const each = 3
 	reader := kafkaClient(t, g.cfg.Brokers, kgo.ConsumeTopics(g.name))
 	defer reader.Close()
 	round := cap.NewID()
-	bus := harness.NewBus(t, g.store, closing(t, kafka.New(g.cfg)), func(o *cap.Options) { o.KeyRun = keyRun })
+	bus := harness.NewBus(t, store, tr, func(o *cap.Options) { o.KeyRun = keyRun })
 	for i := range each * kafkaKeys {
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "order.placed", round, cap.WithKey(fmt.Sprint("key", i%kafkaKeys))))
 	}
@@ -93,6 +99,54 @@ func TestKafkaKeysKeepTheirPartitions(t *testing.T) {
 	g.cfg.KeyPartitions = nil
 	if got := g.publish(1); !maps.Equal(got, raised) {
 		t.Errorf("after a rollback of the setting, the keys have moved from %v to %v", raised, got)
+	}
+}
+
+// Shards share a transport, and any of them may be the first to send after a restart.
+func TestKafkaKeysOfEachShardKeepTheirPartitions(t *testing.T) {
+	t.Parallel()
+	g := newGrowingTopic(t)
+	other, added := newStore(), newStore()
+	tr := closing(t, kafka.New(g.cfg))
+	first := g.publishFrom(g.store, tr, 1)
+	g.publishFrom(other, tr, 1)
+	kafkatopic.Grow(t, g.cfg.Brokers, g.name, 6)
+	for _, shards := range [][]*memstore.Store{{other, g.store}, {added, g.store}} {
+		restarted := closing(t, kafka.New(g.cfg))
+		for _, shard := range shards {
+			if got := g.publishFrom(shard, restarted, 1); shard != added && !maps.Equal(got, first) {
+				t.Errorf("the keys have moved from %v to %v", first, got)
+			}
+		}
+	}
+}
+
+// The producer still knows the former number of partitions when the first key is sent.
+func TestKafkaFirstKeysAfterAddedPartitionsDoNotMove(t *testing.T) {
+	t.Parallel()
+	g := newGrowingTopic(t)
+	g.cfg.RefreshInterval = time.Hour
+	tr := closing(t, kafka.New(g.cfg))
+	send(t, tr, "order.placed", "without a key")
+	kafkatopic.Grow(t, g.cfg.Brokers, g.name, 6)
+	first := g.publishFrom(g.store, tr, 1)
+	if got := g.publish(1); !maps.Equal(got, first) {
+		t.Errorf("the keys have moved from %v to %v", first, got)
+	}
+}
+
+func TestKafkaKeysFitASmallerTopic(t *testing.T) {
+	t.Parallel()
+	for _, keyRun := range []int{1, 10} {
+		g := newGrowingTopic(t)
+		g.cfg.Partitions = 6
+		tr := closing(t, kafka.New(g.cfg))
+		g.publishFrom(g.store, tr, keyRun)
+		kafkatopic.Delete(t, g.cfg.Brokers, g.name)
+		kafkatopic.Create(t, g.cfg.Brokers, g.name, 2)
+		if got := g.publishFrom(g.store, tr, keyRun); lastPartition(got) != 1 {
+			t.Errorf("with KeyRun %d, the keys are in %v", keyRun, got)
+		}
 	}
 }
 

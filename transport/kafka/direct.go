@@ -64,9 +64,8 @@ func (d *directProducer) produce(ctx context.Context, records []*outgoing, uncom
 	all, now := make([]*directRecord, len(records)), time.Now().Truncate(time.Millisecond)
 	byOutgoing := make(map[*outgoing]*directRecord, len(records))
 	for i, r := range records {
-		all[i] = &directRecord{outgoing: r, record: r.encode(), previous: byOutgoing[r.after], maxBatch: len(records), result: errUnconfirmed}
+		all[i] = &directRecord{outgoing: r, record: r.newRecord(ctx), previous: byOutgoing[r.after], maxBatch: len(records), result: errUnconfirmed}
 		byOutgoing[r] = all[i]
-		all[i].record.Context = ctx
 		all[i].record.Timestamp = now
 		eachHook(d.hooks, func(h kgo.HookProduceRecordBuffered) { h.OnProduceRecordBuffered(all[i].record) })
 	}

@@ -14,27 +14,36 @@ import (
 
 // withTopics returns the records whose topic is ready for them, and sets the errors of the others.
 func (t *Transport) withTopics(ctx context.Context, records []*outgoing) []*outgoing {
+	counts := t.keyCounts(ctx, records)
 	unprepared := map[string]bool{} // is true if the topic needs fixKeyPartitions
 	for _, r := range records {
-		firstKey := r.keyed && t.lacksKeyPartitions(r.topic)
+		firstKey := r.keyed && t.keys != nil && counts[r.topic] == 0
 		if _, ok := t.prepared.Load(r.topic); !ok || firstKey {
 			unprepared[r.topic] = unprepared[r.topic] || firstKey
 		}
 	}
-	if len(unprepared) == 0 {
-		return records
+	var failed map[string]error
+	if len(unprepared) > 0 {
+		failed = t.ensureTopics(ctx, slices.Sorted(maps.Keys(unprepared)))
+		maps.DeleteFunc(unprepared, func(name string, _ bool) bool { return failed[name] != nil })
+		maps.Copy(failed, t.prepare(ctx, unprepared, counts))
 	}
-	failed := t.ensureTopics(ctx, slices.Sorted(maps.Keys(unprepared)))
-	maps.DeleteFunc(unprepared, func(name string, _ bool) bool { return failed[name] != nil })
-	maps.Copy(failed, t.prepare(ctx, unprepared))
-	return slices.DeleteFunc(slices.Clone(records), func(r *outgoing) bool {
-		r.err = cmp.Or(failed[r.topic], r.err)
-		return failed[r.topic] != nil
-	})
+	ready := make([]*outgoing, 0, len(records))
+	for _, r := range records {
+		if r.keyed {
+			r.keyPartitions = counts[r.topic]
+		}
+		if err := failed[r.topic]; err != nil {
+			r.err = err
+		} else {
+			ready = append(ready, r)
+		}
+	}
+	return ready
 }
 
-// prepare checks existing topics before their first record, or first key. It returns the errors by name.
-func (t *Transport) prepare(ctx context.Context, firstKeys map[string]bool) map[string]error {
+// prepare checks existing topics before their first record, or first key, for which it sets counts. It returns the errors by name.
+func (t *Transport) prepare(ctx context.Context, firstKeys map[string]bool, counts map[string]int) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
 	defer cancel()
 	topics, describeErr := t.describe(ctx, slices.Collect(maps.Keys(firstKeys)))
@@ -54,7 +63,7 @@ func (t *Transport) prepare(ctx context.Context, firstKeys map[string]bool) map[
 		case slices.Contains(unflushed, name) && name != t.patternsTopic(): // which has no messages
 			err = errUnflushed(name)
 		case firstKey:
-			err = t.fixKeyPartitions(ctx, topic)
+			counts[name], err = t.fixKeyPartitions(ctx, topic)
 		}
 		if err != nil {
 			failed[name] = err

@@ -171,7 +171,7 @@ func (c *producerClient) produce(ctx context.Context, records []*outgoing, progr
 	discover(ctx, c.Client)
 	results := make(chan result, len(records))
 	for i, r := range records {
-		c.Produce(ctx, r.encode(), func(_ *kgo.Record, err error) { results <- result{i, err} })
+		c.Produce(ctx, r.newRecord(ctx), func(_ *kgo.Record, err error) { results <- result{i, err} })
 	}
 	errs := slices.Repeat([]error{errUnconfirmed}, len(records))
 	for range records {
@@ -189,6 +189,8 @@ func (c *producerClient) produce(ctx context.Context, records []*outgoing, progr
 		}
 		if r.err == nil {
 			progress()
+		} else if records[r.index].keyPartitions > 0 {
+			c.ForceMetadataRefresh() // the client may not know the key's partition yet
 		}
 	}
 	return errs

@@ -105,7 +105,7 @@ func (d *directRecord) assign(partitioner kgo.TopicPartitioner, partitions []kms
 		choice = partitioner.Partition(d.record, len(partitions))
 	}
 	if choice < 0 || choice >= len(partitions) {
-		return fmt.Errorf("the partitioner in Config.Options chose %d of %d partitions", choice, len(partitions))
+		return fmt.Errorf("the partitioner chose %d of %d partitions", choice, len(partitions))
 	}
 	d.record.Partition = partitions[choice].Partition
 	d.leader = partitions[choice].Leader

@@ -20,8 +20,10 @@ import (
 type outgoing struct {
 	topic  string             // the Kafka topic
 	encode func() *kgo.Record // anew for each attempt, because the client may still hold the last
-	keyed  bool               // it is a message whose key selects its partition
 	err    error
+
+	keyed         bool // it is a message whose key selects its partition
+	keyPartitions int  // among that many, or among all if this is 0
 
 	after   *outgoing // the previous message of its topic and key in the Send
 	stored  bool      // set by directProducer
