@@ -23,35 +23,55 @@ const headerSeq = "cap-seq"
 // A sequence is the messages of one publisher and key.
 type sequence struct{ publisher, key string }
 
-// returnedAt returns the position of a message that a quorum queue has taken back, if it has one.
-func returnedAt(d amqp091.Delivery) (_ sequence, seq int64, ok bool) {
-	seq, err := strconv.ParseInt(text(d.Headers[headerSeq]), 10, 64)
-	of := sequence{text(d.Headers[wire.HeaderPublisher]), text(d.Headers[transport.HeaderKey])}
-	return of, seq, err == nil && returns(d) > 0
+// position is a message's place in its sequence.
+type position struct {
+	seq       int64
+	published time.Time // zero if it is unknown
 }
 
-// sortReturned sorts each sequence within the places that it has, and returns its highest position.
-func sortReturned(deliveries []amqp091.Delivery) map[sequence]int64 {
+// startsOutbox reports whether a message is from another outbox than the previous one, because it is newer and yet has
+// a lower seq. A publisher keeps its id when it moves to empty tables, and services of the same name share one.
+func (p position) startsOutbox(previous position) bool {
+	return p.seq < previous.seq && p.published.After(previous.published)
+}
+
+// returnedAt returns the position of a message that a quorum queue has taken back, if it has one.
+func returnedAt(d amqp091.Delivery) (_ sequence, _ position, ok bool) {
+	seq, err := strconv.ParseInt(text(d.Headers[headerSeq]), 10, 64)
+	published, _ := time.Parse(time.RFC3339, text(d.Headers[transport.HeaderSentTime]))
+	of := sequence{text(d.Headers[wire.HeaderPublisher]), text(d.Headers[transport.HeaderKey])}
+	return of, position{seq, published}, err == nil && returns(d) > 0
+}
+
+// sortReturned sorts each sequence within the places that it has, and returns its last position.
+func sortReturned(deliveries []amqp091.Delivery) map[sequence]position {
 	type placed struct {
+		position
+
 		index int
-		seq   int64
 	}
 	sequences := map[sequence][]placed{}
 	for i, d := range deliveries {
-		if of, seq, ok := returnedAt(d); ok {
-			sequences[of] = append(sequences[of], placed{i, seq})
+		if of, at, ok := returnedAt(d); ok {
+			sequences[of] = append(sequences[of], placed{at, i})
 		}
 	}
 	arrived := slices.Clone(deliveries)
-	highest := map[sequence]int64{}
+	last := map[sequence]position{}
 	for of, places := range sequences {
-		sorted := slices.SortedStableFunc(slices.Values(places), func(a, b placed) int { return cmp.Compare(a.seq, b.seq) })
+		sorted := slices.Clone(places)
+		for start, end := 0, 1; end <= len(places); end++ {
+			if end == len(places) || places[end].startsOutbox(places[end-1].position) {
+				slices.SortStableFunc(sorted[start:end], func(a, b placed) int { return cmp.Compare(a.seq, b.seq) })
+				start = end
+			}
+		}
 		for n, to := range places {
 			deliveries[to.index] = arrived[sorted[n].index]
 		}
-		highest[of] = sorted[len(sorted)-1].seq
+		last[of] = sorted[len(sorted)-1].position
 	}
-	return highest
+	return last
 }
 
 // gatherReturned waits for the returned messages, which a queue delivers first, and sorts them.
@@ -85,7 +105,7 @@ func (r *receiver) expectsReturned(atMost int) bool {
 // missedSorting reports whether a returned message has come after later ones, because the window was too small for all.
 // known is false if its sequence was not sorted.
 func (r *receiver) missedSorting(d amqp091.Delivery) (missed, known bool) {
-	of, seq, ok := returnedAt(d)
-	highest, sorted := r.sorted[of]
-	return d.DeliveryTag > r.lastSortedTag && seq < highest, ok && sorted
+	of, at, ok := returnedAt(d)
+	last, sorted := r.sorted[of]
+	return d.DeliveryTag > r.lastSortedTag && at.seq < last.seq && !at.startsOutbox(last), ok && sorted
 }

@@ -1,6 +1,7 @@
 package rabbitmq_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -138,6 +139,7 @@ func TestElectedReceiverSortsReturnedMessages(t *testing.T) {
 			for i := range count {
 				m := message("a", strconv.Itoa(i))
 				m.Headers[transport.HeaderKey] = strconv.Itoa(i % 3)
+				m.Headers[transport.HeaderSentTime] = time.Now().UTC().Format(time.RFC3339Nano)
 				m.Seq = int64(i + 1)
 				stored(t, tr.Send(t.Context(), []*transport.Message{m}))
 			}
@@ -164,6 +166,52 @@ func TestElectedReceiverSortsReturnedMessages(t *testing.T) {
 			risks := strings.Join(tr.Audit(t.Context()).Risks, "\n")
 			if inOrder != (prefetch == 0) || strings.Contains(risks, "behind later ones") == inOrder {
 				t.Errorf("the order is %v, and the risks are %q", byKey, risks)
+			}
+		})
+	}
+}
+
+// A publisher keeps its id when it moves to empty tables, where the positions start again.
+func TestElectedReceiverKeepsTheOrderOfTwoOutboxes(t *testing.T) {
+	t.Parallel()
+	positions := []int64{500, 501, 502, 1, 2, 3}
+	for name, prefetch := range map[string]int{"all fit the window": 0, "the window is too small": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg := rabbitmq.Config{RefreshInterval: time.Second}
+			cfg.AMQP.Consume.Qos.PrefetchCount = prefetch
+			tr := open(t, cfg)
+			src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: len(positions)}
+			must(t, tr.Declare(t.Context(), src))
+			begun := time.Now()
+			for i, seq := range positions {
+				m := message("a", strconv.Itoa(i))
+				m.Headers[transport.HeaderKey] = "k"
+				m.Headers[transport.HeaderSentTime] = begun.Add(time.Duration(i) * time.Millisecond).UTC().Format(time.RFC3339Nano)
+				m.Seq = seq
+				stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+			}
+			var stopped []*consumer
+			for range len(positions) / cmp.Or(prefetch, len(positions)) {
+				c := receive(t, tr, src)
+				for range cmp.Or(prefetch, len(positions)) {
+					c.next()
+				}
+				stopped = append(stopped, c)
+			}
+			for _, c := range stopped {
+				c.stop()
+			}
+
+			src.Ordered = true
+			src.Elect = func(ctx context.Context, _ string, receive func(context.Context) error) error { return receive(ctx) }
+			elected := receive(t, tr, src)
+			var got []string
+			for range positions {
+				got = append(got, string(elected.nextAcked().Body))
+			}
+			if risks := strings.Join(tr.Audit(t.Context()).Risks, "\n"); !slices.IsSorted(got) || strings.Contains(risks, "behind later ones") {
+				t.Errorf("the order is %v, and the risks are %q", got, risks)
 			}
 		})
 	}
