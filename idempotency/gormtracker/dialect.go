@@ -124,7 +124,8 @@ func postgres() *dialect {
 		columns: []requiredColumn{{"key_hash", []string{"bytea"}}, {"added_at", []string{"timestamptz", "timestamp"}}},
 		describe: `SELECT attname::text, typname::text, attnotnull AND NOT atthasdef AND attidentity = '',
 	EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = attrelid AND indnkeyatts = 1 AND indkey[0] = attnum
-		AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL), true
+		AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL), true,
+	EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid = attrelid AND relpersistence = 'u')
 	FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid
 	WHERE attrelid = pg_catalog.to_regclass($1) AND attnum > 0 AND NOT attisdropped`,
 		locate: `SELECT nspname::text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -164,7 +165,7 @@ func mysql() *dialect {
 	COALESCE(column_name IN (SELECT MIN(column_name) FROM information_schema.statistics` + ofTable + `
 		AND non_unique = 0 GROUP BY index_name HAVING COUNT(*) = 1 AND COALESCE(MIN(sub_part), 32) >= 32), 0),
 	EXISTS (SELECT 1 FROM information_schema.tables` + ofTable + `
-		AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES'))
+		AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES')), 0
 	FROM information_schema.columns` + ofTable + ` LIMIT 4096`,
 		create: []string{
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash BINARY(32) NOT NULL PRIMARY KEY,\n\tadded_at BIGINT NOT NULL,\n" +
@@ -185,7 +186,7 @@ func sqlite() *dialect {
 		columns: []requiredColumn{{"key_hash", nil}, {"added_at", nil}},
 		describe: `SELECT lower(c.name), c.type, c."notnull" AND c.dflt_value IS NULL AND c.pk = 0,
 	EXISTS (SELECT 1 FROM pragma_index_list(?) l WHERE l."unique" AND NOT l.partial
-		AND (SELECT group_concat(i.name) FROM pragma_index_info(l.name) i) = c.name), 1
+		AND (SELECT group_concat(i.name) FROM pragma_index_info(l.name) i) = c.name), 1, 0
 	FROM pragma_table_info(?) c`,
 		create: []string{
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash BLOB NOT NULL PRIMARY KEY,\n\tadded_at INTEGER NOT NULL\n)",

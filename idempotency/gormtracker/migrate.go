@@ -62,6 +62,9 @@ func (d *dialect) compare(columns []column) error {
 		return fmt.Errorf("table %s %s; repair it to match gormtracker.Schema, or choose another Config.TablePrefix",
 			d.table, strings.Join(diff, ", "))
 	}
+	if len(columns) > 0 && columns[0].unlogged {
+		return fmt.Errorf("a crash or a failover empties an UNLOGGED table, and effects would then repeat; run `ALTER TABLE %s SET LOGGED`", d.table)
+	}
 	return nil
 }
 
@@ -71,6 +74,7 @@ type column struct {
 	mandatory      bool // NOT NULL without a default
 	unique         bool // has a unique key of its own
 	transactional  bool // of the table
+	unlogged       bool // of the table
 }
 
 // readColumns returns none if the table does not exist.
@@ -83,7 +87,7 @@ func (t *Tracker) readColumns(ctx context.Context, d *dialect) ([]column, error)
 	var columns []column
 	for rows.Next() {
 		var c column
-		if err := rows.Scan(&c.name, &c.dataType, &c.mandatory, &c.unique, &c.transactional); err != nil {
+		if err := rows.Scan(&c.name, &c.dataType, &c.mandatory, &c.unique, &c.transactional, &c.unlogged); err != nil {
 			return nil, err
 		}
 		columns = append(columns, c)

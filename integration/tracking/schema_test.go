@@ -15,6 +15,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
+	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -62,6 +63,22 @@ func TestMigrateOnALockedFileGivesTheCauseBeforeTheRemedy(t *testing.T) {
 	if err == nil || !want.MatchString(err.Error()) {
 		t.Errorf("got %v, want a match of %s", err, want)
 	}
+}
+
+func TestMigrateRefusesAnUnloggedTable(t *testing.T) {
+	t.Parallel()
+	store, err := postgres.Open(postgresDatabase(t), postgres.Config{GORM: quiet()})
+	must(t, err)
+	t.Cleanup(func() { must(t, store.Close()) })
+	migrate := func() error { return gormtracker.New(store.DB(), gormtracker.Config{}).Migrate(t.Context()) }
+	must(t, migrate())
+	must(t, store.DB().Exec("ALTER TABLE cap_processed SET UNLOGGED").Error)
+	err = migrate()
+	if err == nil || !strings.Contains(err.Error(), "UNLOGGED") {
+		t.Fatalf("Migrate returned %v", err)
+	}
+	must(t, store.DB().Exec(strings.Split(err.Error(), "`")[1]).Error)
+	must(t, migrate())
 }
 
 // A prefix and a schema that must be quoted.
