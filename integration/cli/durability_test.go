@@ -24,3 +24,13 @@ func TestDoctorReportsAServerThatStartRefuses(t *testing.T) {
 	harness.StartBus(t, store, newQueue())
 	s.run(0, "doctor").has("warning " + refusal)
 }
+
+func TestDoctorReportsATableThatStartRefuses(t *testing.T) {
+	t.Parallel()
+	s := startService(t, "postgres", newQueue())
+	harness.Must(t, s.sql().Exec("ALTER TABLE cap_published SET UNLOGGED").Error)
+	const refusal = "settings a bus without AllowLoss does not start: a crash or a failover empties an UNLOGGED table"
+	s.run(0, "doctor").has("warning "+refusal, "SET LOGGED")
+	harness.Stop(t, s.bus)
+	s.run(3, "doctor").has("problem " + refusal)
+}

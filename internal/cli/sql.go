@@ -170,10 +170,21 @@ func (s sqlStore) checkPrivileges(ctx context.Context) (findings []finding, err 
 	return findings, nil
 }
 
-// checkDurability reports what acceptsAnyServer hides from Check. It is only a warning beside running instances,
-// because those may have AllowLoss. The check of the schema reports all other errors.
+// Check leaves a refusal to checkDurability. A store on PostgreSQL has no acceptsAnyServer, which would also
+// let a crash undo an operator's changes.
+func (s sqlStore) Check(ctx context.Context) error {
+	if err := s.Store.Check(ctx); s.name() != "postgres" || !errors.Is(err, durable.ErrRefused) {
+		return err
+	}
+	lenient := gormstore.New(s.DB(), gormstore.Config{Schema: s.schema, TablePrefix: s.prefix, AllowLoss: acceptsAnyServer})
+	defer lenient.Close() //nolint:errcheck // it does not own the pool
+	return lenient.Check(ctx)
+}
+
+// checkDurability reports what Start refuses without AllowLoss. It is only a warning beside running instances,
+// because those may have that option. The check of the schema reports all other errors.
 func (s sqlStore) checkDurability(ctx context.Context, running bool) []finding {
-	if s.name() != "mysql" {
+	if s.name() == "sqlite" { // its settings are those of each connection
 		return nil
 	}
 	strict := gormstore.New(s.DB(), gormstore.Config{Schema: s.schema, TablePrefix: s.prefix})
