@@ -1,16 +1,20 @@
 package brokers
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -287,6 +291,67 @@ func TestNATSAddedTopicInACluster(t *testing.T) {
 	g.start("a")
 	b, a := g.sendAlternately("b", "a")
 	g.want(a...)
+	g.start("a", "b")
+	g.want(slices.Concat(a, b)...)
+}
+
+// versionDialer makes a server announce another version.
+type versionDialer string
+
+func (v versionDialer) Dial(kind, addr string) (net.Conn, error) {
+	conn, err := new(network).Dial(kind, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &versionConn{Conn: conn, version: string(v), lines: bufio.NewReader(conn)}, nil
+}
+
+type versionConn struct {
+	net.Conn
+
+	version string
+	lines   *bufio.Reader
+	unread  string
+}
+
+func (c *versionConn) Read(p []byte) (n int, err error) {
+	if c.unread == "" {
+		c.unread, err = c.lines.ReadString('\n')
+		if strings.HasPrefix(c.unread, "INFO ") {
+			c.unread = strings.Replace(c.unread, server.VERSION, c.version, 1)
+		}
+	}
+	n = copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, err
+}
+
+// On these servers, an acknowledgement of the old instance would move the new consumer.
+func TestNATSAddedTopicWaitsForAStopOnAServerThatSkips(t *testing.T) {
+	t.Parallel()
+	cfg, _ := natsConfig(t)
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(versionDialer("2.10.22"))}
+	g := newNATSGroup(t, cfg, true)
+	declare(t, g.sender, "g", "a")
+	b, a := g.sendAlternately("b", "a")
+	holding := make(chan struct{})
+	ctx, cancel := context.WithCancel(t.Context())
+	var old sync.WaitGroup
+	old.Go(func() {
+		hold := sync.OnceFunc(func() { close(holding) })
+		_ = g.sender.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{"a"}, Window: 2}, func(context.Context, []transport.Delivery) { hold() })
+	})
+	testwait.Receive(t, "the old instance has a message", holding)
+	err := closing(t, nats.New(cfg)).Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"a", "b"}})
+	if err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "2.10.26") {
+		t.Errorf("Declare returned %v", err)
+	}
+	cancel()
+	old.Wait()
+
+	stop := g.start("a")
+	g.want(a...)
+	stop()
 	g.start("a", "b")
 	g.want(slices.Concat(a, b)...)
 }

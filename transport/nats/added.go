@@ -136,6 +136,11 @@ func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *je
 		reached = max(state.Acked, consumer.Delivered.Stream)
 	}
 	missed := start < reached
+	if missed && len(fresh) > 0 {
+		if err := g.checkReplaceable(consumer); err != nil {
+			return err
+		}
+	}
 	if missed {
 		state.markHandled(stream.CachedInfo())
 		state.Pass.Number++
@@ -146,6 +151,19 @@ func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *je
 		state.Added = nil
 	}
 	return nil
+}
+
+// checkReplaceable refuses to replace a consumer that is in use on the servers 2.10.17 to 2.10.25. There, a late
+// acknowledgement for the old consumer moves the new one past all earlier messages.
+func (g *group) checkReplaceable(consumer *jetstream.ConsumerInfo) error {
+	version := g.js.Conn().ConnectedServerVersion()
+	var patch int
+	_, _ = fmt.Sscanf(version, "2.10.%d", &patch) // it stays 0 in other series
+	if patch < 17 || patch > 25 || consumer == nil || consumer.NumAckPending == 0 && consumer.NumWaiting == 0 {
+		return nil
+	}
+	return setupError{fmt.Errorf("group %s must go back for the stored messages of an added topic, and server %s would then skip messages "+
+		"while the group is running; upgrade the server to 2.10.26 or newer, or first let the group catch up and stop all its instances", g.name, version)}
 }
 
 // sequenceBeforeFirst returns a sequence up to which the stream has no message of the patterns.
