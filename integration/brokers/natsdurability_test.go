@@ -79,3 +79,30 @@ func wantVerdict(t *testing.T, cfg nats.Config, refusal string) {
 		return err != nil && !errors.Is(err, transport.ErrUnavailable) && strings.Contains(err.Error(), refusal)
 	})
 }
+
+func TestNATSSendRefusesAnotherStreamThatLosesMessages(t *testing.T) {
+	t.Parallel()
+	url := startNATSCluster(t).url()
+	js := natsClient(t, url)
+	for _, cfg := range []jetstream.StreamConfig{
+		{Name: "order", Subjects: []string{"order.>"}, Storage: jetstream.MemoryStorage},
+		{Name: "payment", Subjects: []string{"payment.>"}, Replicas: 3},
+	} {
+		succeed(t, func() (jetstream.Stream, error) { return js.CreateStream(t.Context(), cfg) })
+	}
+	for _, cfg := range []nats.Config{{URL: url, DotNetCAP: true}, {URL: url, Stream: "shop", Subjects: []string{"shop.>"}}} {
+		sendBoth := func(tr transport.Transport) (errs []error) {
+			testwait.Eventually(t, "the safe stream takes a message", func() bool {
+				errs = tr.Send(t.Context(), []*transport.Message{{ID: "1", Topic: "order.placed"}, {ID: "2", Topic: "payment.made"}})
+				return errs[1] == nil
+			})
+			return errs
+		}
+		err := sendBoth(closing(t, nats.New(cfg)))[0]
+		if !errors.Is(err, transport.ErrBusy) || !strings.Contains(err.Error(), "stream order has memory storage") {
+			t.Errorf("with the subjects %q, Send returned %v", cfg.Subjects, err)
+		}
+		cfg.AllowLoss = true
+		harness.Must(t, sendBoth(closing(t, nats.New(cfg)))[0])
+	}
+}

@@ -1,10 +1,13 @@
 package nats
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // acceptLoss names sync_interval, which only the system account can see.
@@ -28,6 +31,46 @@ func (c Config) checkDurability(stream jetstream.StreamConfig) error {
 	case stream.Replicas < 2:
 		return fmt.Errorf("stream %s has one replica, so a power failure can lose confirmed messages; "+
 			"on a cluster of three nodes, run `nats stream edit %[1]s --replicas 3`, %s", stream.Name, acceptLoss)
+	}
+	return nil
+}
+
+// checkStreamOf applies checkDurability to the stream of a subject, which Verify does not know if topics are plain
+// subjects. It accepts a subject without a stream, and a stream that the user may not see.
+func (t *Transport) checkStreamOf(ctx context.Context, js jetstream.JetStream, subject string) error {
+	if t.cfg.AllowLoss || !t.cfg.plainSubjects() {
+		return nil
+	}
+	if own := t.streamConfig.Load(); own != nil && overlapsAny(own.Subjects, subject) {
+		return nil
+	}
+	for _, subjects := range t.safeStreams.Range {
+		if overlapsAny(subjects.([]string), subject) {
+			return nil
+		}
+	}
+	var found struct {
+		Streams []jetstream.StreamInfo
+		Missing []string // the streams whose nodes have not answered
+	}
+	err := t.try(ctx, featureOtherStreams, func(ctx context.Context) error {
+		return broker.Within(ctx, func(ctx context.Context) error {
+			return request(ctx, js, "STREAM.LIST", fmt.Appendf(nil, `{"subject":%q}`, subject), &found)
+		})
+	})
+	switch {
+	case isDenied(err):
+		return nil
+	case err != nil:
+		return fmt.Errorf("find its stream: %w", err)
+	case len(found.Missing) > 0:
+		return fmt.Errorf("stream %s: %w", found.Missing[0], errNoLeader)
+	}
+	for _, stream := range found.Streams {
+		if err := t.cfg.checkDurability(stream.Config); err != nil {
+			return err
+		}
+		t.safeStreams.Store(stream.Config.Name, stream.Config.Subjects)
 	}
 	return nil
 }

@@ -32,6 +32,7 @@ type Transport struct {
 	receivers   broker.ReceiverIDs
 	groups      sync.Map                       // set of the names of declared groups
 	parts       sync.Map                       // with Config.DotNetCAP, the *Transport of each stream by name
+	safeStreams sync.Map                       // name of another stream that has passed checkStreamOf to its subjects
 	stream      atomic.Pointer[streamIdentity] // nil until the stream is known to exist
 	missingAt   atomic.Pointer[time.Time]      // when the stream was first found missing
 	hadBucket   atomic.Bool

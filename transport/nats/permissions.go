@@ -29,6 +29,7 @@ const (
 	featureRepair
 	featureHandover
 	featureSubjects
+	featureOtherStreams
 )
 
 // features has the subjects of each feature, and the consequence of a refusal.
@@ -46,6 +47,7 @@ var features = [...]struct { //nolint:gochecknoglobals // a constant table
 	featureRepair:          {apiSubjects(`STREAM\.(PURGE|DELETE)|CONSUMER\.\w+\.[^.]+\.` + repairLock), "a new stream that has lost its files is not replaced; if it confirms nothing, restart the server"},
 	featureHandover:        {apiSubjects(`CONSUMER\.LIST`), "a new group finds the consumers of .NET CAP only for its own topics and the stream's subjects"},
 	featureSubjects:        {apiSubjects(`STREAM\.UPDATE\.([^K]|K[^V]|KV[^_])`), "subscribed topics are not added to the stream's subjects"},
+	featureOtherStreams:    {apiSubjects(`STREAM\.LIST`), "a publisher does not check whether other streams can lose messages"},
 }
 
 func apiSubjects(pattern string) *regexp.Regexp {

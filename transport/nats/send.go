@@ -39,12 +39,20 @@ func (t *Transport) sendInAnyOrder(ctx context.Context, js jetstream.JetStream, 
 		}
 		return lookups[subject]
 	}
+	refusals := map[string]error{}
 	errs := make([]error, len(msgs))
 	futures := make([]jetstream.PubAckFuture, len(msgs))
 	for i, m := range msgs {
 		msg, err := t.encode(m)
 		if err != nil {
 			errs[i] = broker.Permanent(err)
+			continue
+		}
+		if _, done := refusals[msg.Subject]; !done {
+			refusals[msg.Subject] = t.checkStreamOf(ctx, js, msg.Subject)
+		}
+		if err := refusals[msg.Subject]; err != nil {
+			errs[i] = t.sendError(msg.Subject, err, check, lookup)
 			continue
 		}
 		if err := t.admit(msg, 0); err != nil {
