@@ -141,12 +141,8 @@ func TestKafkaGroupSkipsNothingInANewTopicWithoutAnID(t *testing.T) {
 	t.Parallel()
 	s := newStoppedService(t, withoutTopicIDs())
 	s.expireOffsets(t)
-	_, err := s.admin.DeleteTopic(t.Context(), s.cfg.Prefix+"order.placed")
-	harness.Must(t, err)
-	testwait.Eventually(t, "the topic is created again", func() bool {
-		_, err := s.admin.CreateTopic(t.Context(), 1, 1, kafkatopic.Flushed(), s.cfg.Prefix+"order.placed")
-		return err == nil
-	})
+	kafkatopic.Delete(t, s.cfg.Brokers, s.cfg.Prefix+"order.placed")
+	kafkatopic.Create(t, s.cfg.Brokers, s.cfg.Prefix+"order.placed", 1)
 	var later []string
 	for i := range 30 {
 		later = append(later, fmt.Sprint("later ", i))
@@ -185,11 +181,14 @@ func TestKafkaGroupSkipsNothingInANewTopicOfTheSameName(t *testing.T) {
 	t.Parallel()
 	s := newStoppedService(t)
 	s.expireOffsets(t)
-	_, err := s.admin.DeleteTopic(t.Context(), s.cfg.Prefix+"order.placed")
-	harness.Must(t, err)
+	kafkatopic.Delete(t, s.cfg.Brokers, s.cfg.Prefix+"order.placed")
 	publisher := harness.Start(t, newBus(t, closing(t, kafka.New(s.cfg))))
 	later := harness.PublishRange(t, publisher, "order.placed", 20, 50)
 	waitSent(t, publisher)
+	ends, err := s.admin.ListEndOffsets(t.Context(), s.cfg.Prefix+"order.placed")
+	if end, _ := ends.Lookup(s.cfg.Prefix+"order.placed", 0); err != nil || end.Offset != int64(len(later)) {
+		t.Fatalf("the new topic ends at %+v, %v", end, err)
+	}
 	s.wantEffects(t, s.start(t), append(later, s.first...))
 }
 

@@ -1,7 +1,7 @@
 // Package kafkatopic changes the topics of a Kafka broker for tests.
 //
 // Kafka's controller answers a request before the broker has applied the change, and a busy broker
-// can be seconds behind. So each function also waits until the partitions can be used.
+// can be seconds behind. So each function also waits until the change is in effect.
 package kafkatopic
 
 import (
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -41,13 +42,18 @@ func Grow(tb testing.TB, brokers, topic string, partitions int) {
 	waitForLeaders(tb, admin, topic, partitions)
 }
 
-// Delete deletes a topic, without waiting for the broker.
+// Delete deletes a topic that nobody creates again meanwhile. Until the broker has applied that, it confirms
+// records that it then deletes.
 func Delete(tb testing.TB, brokers, topic string) {
 	tb.Helper()
 	admin := connect(tb, brokers)
 	defer admin.Close()
 	_, err := admin.DeleteTopic(tb.Context(), topic)
 	harness.Must(tb, err)
+	testwait.Eventually(tb, "the broker has deleted "+topic, func() bool {
+		topics, err := admin.ListTopics(tb.Context(), topic)
+		return err == nil && errors.Is(topics[topic].Err, kerr.UnknownTopicOrPartition)
+	})
 }
 
 func connect(tb testing.TB, brokers string) *kadm.Client {
