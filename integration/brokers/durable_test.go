@@ -98,13 +98,13 @@ func TestSubscriptionWithoutAnInstanceMissesNothing(t *testing.T) {
 	brokers := []string{"rabbitmq", "sqlqueue", "sqlqueue-mariadb", "kafka", "nats", "redis"}
 	eachBroker(t, brokers, func(t *testing.T, r roles) {
 		t.Helper()
-		for name, c := range map[string]struct {
-			audited, charged string
-			web, worker      []subscribe.Option
+		for _, c := range []struct {
+			name, audited, charged string
+			web, worker            []subscribe.Option
 		}{
-			"default order":          {audited: "order.*", charged: "order.placed"},
-			"only the worker orders": {"cart.*", "cart.paid", []subscribe.Option{subscribe.Unordered()}, []subscribe.Option{subscribe.Ordered()}},
-			"no common topic":        {audited: "visit.begun", charged: "visit.billed"},
+			{name: "no common topic", audited: "visit.begun", charged: "visit.billed"},
+			{name: "default order", audited: "order.*", charged: "order.placed"},
+			{"only the worker orders", "cart.*", "cart.paid", []subscribe.Option{subscribe.Unordered()}, []subscribe.Option{subscribe.Ordered()}},
 		} {
 			r.store = newStore()
 			var audited, charged harness.Journal
@@ -118,7 +118,7 @@ func TestSubscriptionWithoutAnInstanceMissesNothing(t *testing.T) {
 				harness.WantNote(t, web, "has no instance, and 10 of its messages wait")
 			}
 			if h := harness.Health(t.Context(), t, web); !h.OK {
-				t.Errorf("%s: without the worker, Health reports %q", name, h.Reasons)
+				t.Errorf("%s: without the worker, Health reports %q", c.name, h.Reasons)
 			}
 
 			worker := r.start(t, audit, charge)
@@ -126,7 +126,7 @@ func TestSubscriptionWithoutAnInstanceMissesNothing(t *testing.T) {
 			harness.Stop(t, worker)
 			harness.Stop(t, web)
 			if got := charged.Entries(); !slices.Equal(got, want) {
-				t.Errorf("%s: the worker has handled %q", name, got)
+				t.Errorf("%s: the worker has handled %q", c.name, got)
 			}
 		}
 	})

@@ -48,8 +48,8 @@ func (o *orderedReader) rewind(ctx context.Context) (err error) {
 	if err := o.checkpoint(ctx); err != nil { // the last one is from before the wait for the lease
 		return err
 	}
-	for {
-		if o.consumer, err = o.ensureConsumer(ctx); err != nil {
+	for delay := recreateDelay; ; delay = noDelay {
+		if o.consumer, err = o.ensureConsumer(ctx, delay); err != nil {
 			return err
 		}
 		if o.consumer.NumAckPending == 0 {

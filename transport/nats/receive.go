@@ -165,7 +165,7 @@ func (r *reader) maintain(ctx context.Context) error {
 	}
 	state, _, err := load[groupState](ctx, r.bucket, keyGroup+r.durable)
 	if err == nil && !r.covers(state, current.CachedInfo().Config) {
-		_, err = r.ensureConsumer(ctx)
+		_, err = r.ensureConsumer(ctx, recreateDelay)
 	}
 	if err != nil {
 		return err

@@ -1,0 +1,100 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// As with a stream, the server frees a deleted consumer's name before it removes its directory. A consumer that is
+// created in between takes the old one's position, and refuses every update. So it must have been missing for
+// recreateDelay, or for noDelay if the group is new or its active receiver has itself completed the deletion.
+const noDelay time.Duration = 0
+
+// isOutdated reports whether a consumer belongs to an earlier pass.
+func (g *group) isOutdated(saved groupState, consumer jetstream.ConsumerConfig) bool {
+	current, _ := g.position(saved)
+	return passOf(consumer).Number < current.Number
+}
+
+// covers reports whether a consumer has the group's pass and filters, and other instances can read all patterns.
+func (g *group) covers(saved groupState, consumer jetstream.ConsumerConfig) bool {
+	all := g.allPatterns(saved, consumer)
+	readable := broker.Union(saved.Patterns, unsavedPatterns(consumer))
+	return !g.isOutdated(saved, consumer) && len(all) == len(readable) && slices.Equal(consumer.FilterSubjects, limitFilters(g.filters(all...)))
+}
+
+// ensureConsumer makes the consumer agree with the group's state. Consumers have no
+// conditional update, so it reads both again after every write. It creates a consumer only after
+// that has been missing for delay.
+func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetstream.ConsumerInfo, error) {
+	const maxFailures = 3 // a write fails if another instance has just created or deleted the consumer
+	var missingSince time.Time
+	for written, failures := false, 0; ; {
+		state, _, err := load[groupState](ctx, g.bucket, keyGroup+g.durable)
+		if err != nil {
+			return nil, err
+		}
+		current, acked := g.position(state)
+		cfg := jetstream.ConsumerConfig{
+			Durable: g.durable, Description: g.name, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
+			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: acked + 1, Metadata: current.metadata(state.Pass),
+		}
+		consumer, err := g.js.Consumer(ctx, g.cfg.Stream, g.durable)
+		exists := err == nil
+		if !exists && !errors.Is(err, jetstream.ErrConsumerNotFound) {
+			return nil, err
+		}
+		if exists {
+			// Even this instance's deletion proves nothing, because the server confirms a second one early.
+			delay = recreateDelay
+			missingSince = time.Time{}
+		} else if missingSince.IsZero() {
+			missingSince = time.Now()
+		}
+		if !exists && time.Since(missingSince) < delay {
+			if err := broker.Sleep(ctx, createDelay); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if exists && g.isOutdated(state, consumer.CachedInfo().Config) {
+			if err := g.js.DeleteConsumer(ctx, g.cfg.Stream, g.durable); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {
+				return nil, err
+			}
+			continue
+		}
+		if exists {
+			cfg = consumer.CachedInfo().Config
+		}
+		if exists && g.covers(state, cfg) && (written || cfg.AckWait == g.cfg.AckWait) {
+			return consumer.CachedInfo(), nil
+		}
+		patterns := g.allPatterns(state, cfg)
+		if len(patterns) > len(state.Patterns) {
+			setUnsavedPatterns(&cfg, patterns)
+		}
+		cfg.FilterSubject = ""
+		cfg.FilterSubjects = limitFilters(g.filters(patterns...))
+		cfg.AckWait = g.cfg.AckWait
+		write := g.js.CreateConsumer // an update could give this pass to another instance's outdated consumer
+		if exists {
+			write = g.js.UpdateConsumer
+		}
+		_, err = write(ctx, g.cfg.Stream, cfg)
+		if err == nil {
+			written = true
+			continue
+		}
+		failures++
+		if failures == maxFailures {
+			return nil, fmt.Errorf("consumer %s: %w", g.durable, err)
+		}
+	}
+}
