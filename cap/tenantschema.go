@@ -45,6 +45,6 @@ func (b *Bus) finishTenantMigration(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		b.log.Warn(ctx, "building the index by tenant failed; retrying", "", slog.Any("err", err))
+		b.log.StepFailed(ctx, "building the index by tenant", err)
 	}
 }

@@ -2,7 +2,6 @@ package processor
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -159,9 +158,7 @@ func (w *Waker) poll(ctx context.Context) {
 	}
 	w.earliest = begun.Add(gap)
 	if err != nil {
-		if ctx.Err() == nil {
-			w.log.Warn(ctx, "fetching committed messages failed; the next poll finds them", "", slog.Any("err", err))
-		}
+		w.log.StepFailed(ctx, "fetching committed messages", err)
 		return
 	}
 	w.again(batch, seen)

@@ -25,9 +25,7 @@ const pollBatch = 100
 func (d *driver[D]) run(ctx context.Context, replies extension.Subscription) {
 	log := &ratelog.Logger{Log: d.bus.Options().Logger}
 	warn := func(id string, err error) {
-		if err != nil && ctx.Err() == nil {
-			log.Warn(ctx, "checking saga deadlines failed; retrying", "", slog.String("saga", d.def.Name), slog.String("id", id), slog.Any("err", err))
-		}
+		log.StepFailed(ctx, "checking saga deadlines", err, slog.String("saga", d.def.Name), slog.String("id", id))
 	}
 	warn("", d.warnOfUnservedVersions(ctx))
 	for wait := d.bus.Options().PollInterval; ; {

@@ -3,9 +3,9 @@ package saga
 import (
 	"context"
 	"fmt"
-	"log/slog"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/internal/util/purge"
 	"github.com/capbus/gocap/storage"
@@ -31,6 +31,7 @@ func (table) Prepare(ctx context.Context) error {
 func (table) Run(ctx context.Context) {
 	s := sessionOf(ctx)
 	o := s.bus.Options()
+	log := &ratelog.Logger{Log: o.Logger}
 	var rounds backoff.Rounds
 	for {
 		_, err := purge.All(ctx, o.CollectorBatchSize, func(ctx context.Context, limit int) (int, error) {
@@ -38,9 +39,7 @@ func (table) Run(ctx context.Context) {
 			defer cancel()
 			return s.store.PurgeSagas(ctx, limit)
 		})
-		if err != nil && ctx.Err() == nil {
-			o.Logger.LogAttrs(ctx, slog.LevelWarn, "deleting expired sagas failed; retrying", slog.Any("err", err))
-		}
+		log.StepFailed(ctx, "deleting expired sagas", err)
 		if !backoff.Sleep(ctx, rounds.Next(err, o.CollectorCleaningInterval)) {
 			return
 		}

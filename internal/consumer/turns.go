@@ -109,8 +109,7 @@ func (p *turnPoller) run(take context.Context) {
 		}
 		if err != nil && take.Err() == nil && !lease.Over() {
 			pause = maxTurnPause
-			c.cfg.Log.Warn(take, "polling for messages behind a backlog failed; retrying", rt.LogKey(),
-				slog.String("group", rt.Group), slog.String("subscriber", rt.Name), slog.Any("err", err))
+			c.cfg.Log.StepFailed(take, "polling for messages behind a backlog", err, slog.String("group", rt.Group), slog.String("subscriber", rt.Name))
 		}
 		if !backoff.Sleep(take, min(pause, maxTurnPause)) {
 			return

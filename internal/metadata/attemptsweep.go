@@ -2,7 +2,6 @@ package metadata
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -34,9 +33,7 @@ func (l *AttemptLog) Sweep(ctx context.Context, log *ratelog.Logger) {
 		if err == nil && more {
 			wait = pageInterval
 		}
-		if err != nil && ctx.Err() == nil {
-			log.Warn(ctx, "deleting the attempts of deleted messages failed; retrying", "", slog.Any("err", err))
-		}
+		log.StepFailed(ctx, "deleting the attempts of deleted messages", err)
 	}
 }
 

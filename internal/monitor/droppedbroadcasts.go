@@ -2,7 +2,6 @@ package monitor
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -24,9 +23,7 @@ func (r *Reporter) sweepBroadcasts(ctx context.Context) {
 		for _, version := range versions {
 			bounded, cancel := context.WithTimeout(ctx, broadcastSweep)
 			err := deleteDroppedBroadcasts(bounded, r.store, version)
-			if err != nil && bounded.Err() == nil {
-				r.log.Warn(ctx, "deleting the messages of a dropped Broadcast failed; retrying", "", slog.Any("err", err))
-			}
+			r.log.StepFailed(bounded, "deleting the messages of a dropped Broadcast", err)
 			cancel()
 		}
 	}

@@ -167,7 +167,7 @@ func (r *Replies) Run(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil {
 			next = time.Now().Add(failedReplyInterval)
-			r.tables.log.Warn(ctx, "polling for replies failed; retrying", "", slog.Any("err", err))
+			r.tables.log.StepFailed(ctx, "polling for replies", err)
 		}
 		backoff.Sleep(ctx, time.Until(next))
 	}

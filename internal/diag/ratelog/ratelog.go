@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 )
@@ -35,6 +36,14 @@ const maxKinds = 1000
 // less than an interval ago.
 func (l *Logger) Warn(ctx context.Context, msg, key string, attrs ...slog.Attr) {
 	l.log(ctx, slog.LevelWarn, msg, key, attrs)
+}
+
+// StepFailed logs the failure of a background step that is repeated, unless err is nil or ctx has ended.
+// The step is an activity, such as "polling the outbox".
+func (l *Logger) StepFailed(ctx context.Context, step string, err error, attrs ...slog.Attr) {
+	if err != nil && ctx.Err() == nil {
+		l.Warn(ctx, "background step failed; retrying", step, slices.Concat([]slog.Attr{slog.String("step", step)}, attrs, []slog.Attr{slog.Any("err", err)})...)
+	}
 }
 
 // Error is as Warn, at level Error.

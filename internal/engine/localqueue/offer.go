@@ -2,7 +2,6 @@ package localqueue
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/internal/diag/ratelog"
@@ -58,7 +57,7 @@ func insist(ctx context.Context, log *ratelog.Logger, step func() error) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		log.Warn(ctx, "offering this bus's subscriptions to other processes failed; retrying", "", slog.Any("err", err))
+		log.StepFailed(ctx, "offering this bus's subscriptions to other processes", err)
 		wait.Sleep(ctx)
 	}
 }

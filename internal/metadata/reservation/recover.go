@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/capbus/gocap/internal/diag/ratelog"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
@@ -61,6 +62,7 @@ func restore(ctx context.Context, store storage.Storage, table metadata.Table[pa
 // Watch calls Recover once in each Lease, until ctx ends. It is silent about a database that cannot be read,
 // which the bus reports anyway.
 func Watch(ctx context.Context, store storage.Storage, log *slog.Logger) {
+	failures := &ratelog.Logger{Log: log}
 	for backoff.Sleep(ctx, Lease) {
 		bounded, cancel := context.WithTimeout(ctx, recoverTimeout)
 		found, err := Recover(bounded, store)
@@ -68,7 +70,7 @@ func Watch(ctx context.Context, store storage.Storage, log *slog.Logger) {
 		switch {
 		case !found || ctx.Err() != nil:
 		case err != nil:
-			log.LogAttrs(ctx, slog.LevelWarn, "releasing the keys of an operator's interrupted retry failed; retrying", slog.Any("err", err))
+			failures.StepFailed(ctx, "releasing the keys of an operator's interrupted retry", err)
 		default:
 			log.LogAttrs(ctx, slog.LevelWarn, "an operator's retry was interrupted; its remaining messages stay failed, and their keys continue")
 		}
