@@ -95,7 +95,7 @@ func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Fil
 	return nil
 }
 
-// disownStopped takes the due rows that are said to stand still from their owners, who may have handled them and not yet
+// disownStopped takes the due rows that are reported as stopped from their owners, who may have handled them and not yet
 // stored that. Such a row then runs again after the retried one. It reports whether some have finished since they were read.
 func (s *overtakerSearch) disownStopped(ctx context.Context, store storage.Operator, box Box, rows []*storage.Row) (finished bool, _ error) {
 	if !s.reserved {

@@ -9,8 +9,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// A due row belongs to its owner until that has polled it, which an instance does not do during a pause. So a row that
-// stands still is recalled from its owner. Otherwise it could be repaired only after the later rows of its key had run.
+// A due row belongs to its owner until that has polled it, which an instance does not do during a pause. So the operator
+// takes such a row from its owner. Otherwise it could be repaired only after the later rows of its key had run.
 
 // awaitsOwner reports whether a row was given up or erased while it was due, and its owner has not noticed yet.
 func awaitsOwner(row *storage.Row) bool {
@@ -34,7 +34,7 @@ func (o *Operator) standingStill(ctx context.Context, box Box, rows []*storage.R
 	return slices.DeleteFunc(slices.Clone(rows), func(row *storage.Row) bool { return !stopped.allowsRecall(row) }), nil
 }
 
-// recallWithdrawn ends the wait of those listed rows that await an owner who stands still, and updates them.
+// recallWithdrawn ends the wait of the listed rows whose owner is paused or gone, and updates them.
 // A dry run only updates them.
 func (o *Operator) recallWithdrawn(ctx context.Context, box Box, rows []*storage.Row, dryRun bool) error {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *storage.Row) bool { return !awaitsOwner(row) })
@@ -56,7 +56,8 @@ func (o *Operator) recallWithdrawn(ctx context.Context, box Box, rows []*storage
 	return err
 }
 
-// recallRetry postpones the due retry of a listed inbox row that stands still, and updates the row. A dry run only updates it.
+// recallRetry postpones the due retry of a listed inbox row that no instance is working on, and updates the row.
+// A dry run only updates it.
 func (o *Operator) recallRetry(ctx context.Context, row *storage.Row, dryRun bool) error {
 	if !retryIsDue(row) {
 		return nil

@@ -30,8 +30,8 @@ type BreakerConfig struct {
 
 // CircuitBreaker pauses the subscription in an instance when most of its recent messages have failed.
 // The instance then probes with single messages, and resumes when one succeeds. Messages wait in the
-// inbox without holding up other subscriptions, and neither the wait nor a probe counts as an attempt.
-// Bus.Health reports an open breaker.
+// inbox, and neither the wait nor a probe counts as an attempt. In a sibling, later messages of their keys
+// wait too. Bus.Health reports an open breaker.
 //
 // A message uses its last attempt only if another message has succeeded since its previous one, so an
 // outage fails no message permanently. Reject still does so at once. The breaker ignores Reject and Snooze.

@@ -17,7 +17,7 @@ const (
 // Retries count, and a batch is one start. A message that does not reach the handler is none.
 // The starts may come in a burst; for an even pace, choose a short interval.
 //
-// Messages wait in the inbox, which does not count as an attempt and holds up no other subscription.
+// Messages wait in the inbox, which does not count as an attempt. In a sibling, later messages of their keys wait too.
 // The limit belongs to the group and name, and holds once every instance has it.
 func RateLimit(n int, interval time.Duration) Option {
 	return func(s *Subscription) {
