@@ -192,10 +192,12 @@ func TestRolloutOutOfASharedOrderOvertakesNothing(t *testing.T) {
 	t.Parallel()
 	byKey, sequential, other := subscribe.OrderedWith("products"), subscribe.Sequential("products"), subscribe.OrderedWith("other")
 	for name, c := range map[string]struct{ before, created, deleted []subscribe.Option }{
-		"the order ends":           {before: []subscribe.Option{byKey}},
-		"a sequence ends":          {before: []subscribe.Option{sequential}, created: []subscribe.Option{subscribe.Ordered()}},
-		"one handler leaves":       {before: []subscribe.Option{byKey}, deleted: []subscribe.Option{byKey}},
-		"one leaves for a new one": {before: []subscribe.Option{byKey}, created: []subscribe.Option{other}, deleted: []subscribe.Option{byKey}},
+		"the order ends":                  {before: []subscribe.Option{byKey}},
+		"a sequence ends":                 {before: []subscribe.Option{sequential}, created: []subscribe.Option{subscribe.Ordered()}},
+		"the keys give way to a sequence": {before: []subscribe.Option{byKey}, created: []subscribe.Option{sequential}, deleted: []subscribe.Option{sequential}},
+		"a sequence gives way to keys":    {before: []subscribe.Option{sequential}, created: []subscribe.Option{byKey}, deleted: []subscribe.Option{byKey}},
+		"one handler leaves":              {before: []subscribe.Option{byKey}, deleted: []subscribe.Option{byKey}},
+		"one leaves for a new one":        {before: []subscribe.Option{byKey}, created: []subscribe.Option{other}, deleted: []subscribe.Option{byKey}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
