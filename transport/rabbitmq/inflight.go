@@ -46,6 +46,13 @@ func (h *inFlight) empty() bool {
 	return len(h.kinds) == 0
 }
 
+// flushedThrough reports whether the outcomes of a tag and of all lower ones are flushed.
+func (h *inFlight) flushedThrough(tag uint64) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return tag < h.base
+}
+
 // answer records the first outcome. It fails after the receiver has ended.
 func (h *inFlight) answer(tag uint64, kind answerKind, after time.Duration) error {
 	h.mu.Lock()

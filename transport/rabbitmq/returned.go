@@ -95,11 +95,12 @@ func (r *receiver) gatherReturned(ctx context.Context, ready int) {
 	}
 }
 
+// expectsReturned is false after the first message of a classic queue, which puts returned messages back in their places.
 func (r *receiver) expectsReturned(atMost int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := len(r.queued)
-	return !r.over && n < atMost && (n == 0 || r.queued[n-1].Redelivered)
+	return !r.over && n < atMost && (n == 0 || returns(r.queued[n-1]) > 0)
 }
 
 // missedSorting reports whether a returned message has come after later ones, because the window was too small for all.

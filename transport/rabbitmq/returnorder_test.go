@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -215,4 +217,57 @@ func TestElectedReceiverKeepsTheOrderOfTwoOutboxes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The returned messages exceed WindowBytes. A smaller window would fetch them again, and could sort only a part.
+func TestElectedReceiverShrinksItsWindowAfterTheSortedMessages(t *testing.T) {
+	t.Parallel()
+	const returned, fresh, size = 20, 5, 1000
+	cfg := rabbitmq.Config{RefreshInterval: time.Second, WindowBytes: returned * size / 2}
+	tr := open(t, cfg)
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 100}
+	must(t, tr.Declare(t.Context(), src))
+	send := func(seq int) {
+		m := message("a", fmt.Sprintf("%0*d", size, seq))
+		m.Headers[transport.HeaderKey] = "k"
+		m.Seq = int64(seq)
+		stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+	}
+	for seq := returned; seq > 0; seq-- { // the worst order that competing receivers can leave
+		send(seq)
+	}
+	client(t).on(func(ch *amqp091.Channel) error { // closing the channel returns them
+		in, err := ch.Consume(src.Group, "", false, false, false, false, nil)
+		for n := 0; err == nil && n < returned; n++ {
+			<-in
+		}
+		return err
+	})
+	for i := range fresh {
+		send(returned + 1 + i)
+	}
+
+	src.Ordered = true
+	src.Elect = func(ctx context.Context, _ string, receive func(context.Context) error) error { return receive(ctx) }
+	ctx, stop := context.WithTimeout(t.Context(), wait)
+	defer stop()
+	var got []int
+	var publishing sync.WaitGroup
+	err := tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
+		for _, d := range batch {
+			seq, err := strconv.Atoi(string(d.Message().Body))
+			must(t, err)
+			got = append(got, seq)
+			must(t, d.Ack())
+		}
+		if len(got) >= returned+fresh { // only an arrival makes the window shrink
+			next := len(got) + 1
+			publishing.Go(func() { send(next) })
+		}
+	})
+	publishing.Wait()
+	if len(got) < returned || !slices.IsSorted(got) {
+		t.Errorf("the first receiver has delivered %v, want at least %d messages in order", got, returned)
+	}
+	wantError(t, err, transport.ErrUnavailable, "resized")
 }

@@ -3,6 +3,8 @@ package rabbitmq
 import (
 	"errors"
 	"fmt"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
 )
 
 // Prefetch counts messages, not bytes, and amqp091 buffers all of them. Large bodies
@@ -64,8 +66,12 @@ func (r *receiver) coverReturns(ready int) {
 	}
 }
 
-// resizeMayReorder reports whether messages that an earlier resize has returned may still wait. The caller holds mu.
+// resizeMayReorder reports whether an elected receiver holds returned messages, of which a smaller window could sort
+// only a part, or whether messages that an earlier resize has returned may still wait. The caller holds mu.
 func (r *receiver) resizeMayReorder() bool {
+	if r.consumers != nil && !r.inFlight.flushedThrough(r.lastReturnedTag) {
+		return true
+	}
 	if !r.src.Ordered || !r.returned {
 		return false
 	}
@@ -75,13 +81,16 @@ func (r *receiver) resizeMayReorder() bool {
 
 // weigh notes a body. When the last ones are too much, the receiver ends, and the
 // next one has a smaller window. A group without an inbox has a small one anyway.
-func (r *receiver) weigh(size int, returned bool) {
+func (r *receiver) weigh(d amqp091.Delivery) {
 	if r.src.Retry != nil {
 		return
 	}
 	r.mu.Lock()
-	r.returned = returned
-	sum := r.weights.add(size, r.src.Window)
+	r.returned = returns(d) > 0
+	if r.returned {
+		r.lastReturnedTag = d.DeliveryTag
+	}
+	sum := r.weights.add(len(d.Body), r.src.Window)
 	if r.resizeMayReorder() {
 		sum /= orderOverdraft
 	}
