@@ -171,3 +171,29 @@ func (h *inFlight) close() {
 		t.Stop()
 	}
 }
+
+// flushLoop writes outcomes to the broker in batches.
+func (r *receiver) flushLoop() {
+	defer close(r.cut)
+	for {
+		select {
+		case <-r.inFlight.wake:
+			r.flush()
+		case <-r.end:
+			r.flush()
+			return
+		}
+	}
+}
+
+// flush ignores errors: the channel is lost then, and pump reports it.
+func (r *receiver) flush() {
+	for _, a := range r.inFlight.take() {
+		switch a.kind {
+		case acked:
+			_ = r.ch.Ack(a.tag, a.multiple)
+		default:
+			_ = r.ch.Nack(a.tag, false, a.kind == nacked)
+		}
+	}
+}
