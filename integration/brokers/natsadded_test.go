@@ -274,6 +274,33 @@ func TestNATSAddedTopicOnARestrictedServer(t *testing.T) {
 	}
 }
 
+// A full server saves neither instance's pass, so each begins its own while the consumer is missing.
+func TestNATSInstancesAddDifferentTopicsOnAFullServer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	url := configureNATS(t, "jetstream { max_file_store: 100000 }").ClientURL()
+	g := newNATSGroup(t, nats.Config{URL: url, AllowLoss: true, RefreshInterval: refresh}, false)
+	stop := g.start("a")
+	for _, topic := range []string{"c", "b", "a"} {
+		send(t, g.sender, topic, topic)
+	}
+	g.want("a")
+	stop()
+	js := natsClient(t, url)
+	fillNATS(t, js)
+
+	first := closing(t, nats.New(g.cfg))
+	declared := make(chan error, 1)
+	go func() {
+		declared <- first.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"a", "b"}})
+	}()
+	testwait.Eventually(t, "the consumer is deleted", func() bool { return natsStream(t, js).State.Consumers == 0 || len(declared) > 0 })
+	g.start("a", "c")
+	harness.Must(t, <-declared)
+	g.start("a", "b")
+	g.seen.WaitFor(t, []string{"a", "b", "c"})
+}
+
 func fillNATS(t *testing.T, js jetstream.JetStream) {
 	t.Helper()
 	for {

@@ -23,6 +23,20 @@ func (g *group) isOutdated(saved groupState, consumer jetstream.ConsumerConfig) 
 	return passOf(consumer).Number < current.Number
 }
 
+// errRivalPass makes an instance read the group's state again.
+var errRivalPass = errors.New("another instance has replaced the consumer for other topics")
+
+// isRival reports whether another instance has created a consumer without knowing of this one's pass, which a full
+// server has not saved. That consumer may start after the stored messages of the topics that it lacks.
+func (g *group) isRival(saved groupState, consumer jetstream.ConsumerConfig) bool {
+	latest := g.latest.Load()
+	if latest.Pass.Number <= saved.Pass.Number || g.isOutdated(saved, consumer) {
+		return false
+	}
+	known := slices.Concat(saved.Patterns, unsavedPatterns(consumer), latest.Added)
+	return slices.ContainsFunc(g.remembered(latest, &saved), func(pattern string) bool { return !slices.Contains(known, pattern) })
+}
+
 // covers reports whether a consumer has the group's pass and filters, and other instances can read all patterns.
 func (g *group) covers(saved groupState, consumer jetstream.ConsumerConfig) bool {
 	all := g.allPatterns(saved, consumer)
@@ -72,6 +86,9 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		}
 		if exists {
 			cfg = consumer.CachedInfo().Config
+		}
+		if exists && g.isRival(state, cfg) {
+			return nil, errRivalPass
 		}
 		if exists && g.covers(state, cfg) && (written || cfg.AckWait == g.cfg.AckWait) {
 			return consumer.CachedInfo(), nil
