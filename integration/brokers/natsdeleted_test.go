@@ -1,10 +1,17 @@
 package brokers
 
 import (
+	"bytes"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	natsgo "github.com/nats-io/nats.go"
+
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/nats"
 )
 
 // The server removes the files of a deleted consumer after it has freed the name, and would take those of a
@@ -44,4 +51,34 @@ func TestNATSConsumerIsNotCreatedDuringItsDeletion(t *testing.T) {
 			g.seen.WaitFor(t, []string{"shipped"})
 		})
 	}
+}
+
+// lookupDropper leaves every other request for the group's consumer unanswered.
+type lookupDropper struct {
+	net.Conn
+
+	lookups atomic.Int32
+}
+
+func (*lookupDropper) Dial(kind, addr string) (net.Conn, error) {
+	conn, err := new(network).Dial(kind, addr)
+	return &lookupDropper{Conn: conn}, err
+}
+
+func (d *lookupDropper) Write(p []byte) (int, error) {
+	if lookup := []byte("CONSUMER.INFO.gocap."); bytes.Contains(p, lookup) && d.lookups.Add(1)%2 == 1 {
+		p = bytes.ReplaceAll(p, []byte("$JS.API.CONSUMER.INFO"), []byte("ignored.CONSUMER.INFO"))
+	}
+	return d.Conn.Write(p)
+}
+
+// A cluster drops such requests while another instance creates the consumer.
+func TestNATSDeclareAsksAgainForItsConsumer(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	_, err := js.Conn().SubscribeSync("ignored.>") // or the server would answer that there is no responder
+	harness.Must(t, err)
+	harness.Must(t, js.Conn().Flush())
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(new(lookupDropper))}
+	harness.Must(t, closing(t, nats.New(cfg)).Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"a"}}))
 }

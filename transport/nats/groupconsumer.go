@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -44,6 +45,34 @@ func (g *group) covers(saved groupState, consumer jetstream.ConsumerConfig) bool
 	return !g.isOutdated(saved, consumer) && len(all) == len(readable) && slices.Equal(consumer.FilterSubjects, limitFilters(g.filters(all...)))
 }
 
+// lookUp reads the consumer. A cluster can leave that request unanswered while another instance creates the consumer,
+// so it asks again each second. It takes the first answer to any request, because the link may merely be slow.
+func (g *group) lookUp(ctx context.Context) (jetstream.Consumer, error) {
+	type answer struct {
+		consumer jetstream.Consumer
+		err      error
+	}
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	first := make(chan answer, 1)
+	for {
+		requests.Go(func() {
+			consumer, err := g.js.Consumer(ctx, g.cfg.Stream, g.durable)
+			select {
+			case first <- answer{consumer, err}:
+			default:
+			}
+		})
+		select {
+		case a := <-first:
+			return a.consumer, a.err
+		case <-time.After(time.Second):
+		}
+	}
+}
+
 // ensureConsumer makes the consumer agree with the group's state. Consumers have no
 // conditional update, so it reads both again after every write. It creates a consumer only after
 // that has been missing for delay.
@@ -60,7 +89,7 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 			Durable: g.durable, Description: g.name, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
 			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: acked + 1, Metadata: current.metadata(state.Pass),
 		}
-		consumer, err := g.js.Consumer(ctx, g.cfg.Stream, g.durable)
+		consumer, err := g.lookUp(ctx)
 		exists := err == nil
 		if !exists && !errors.Is(err, jetstream.ErrConsumerNotFound) {
 			return nil, err
