@@ -53,18 +53,33 @@ func TestSeveralQueuesBecomeOneOrder(t *testing.T) {
 	j.WaitExactly(t, store.DB(), before)
 	op, err := bus.Operator()
 	harness.Must(t, err)
-	harness.Stop(t, bus)
-	for _, group := range events[1:] {
-		_, err := op.RemoveSubscription(t.Context(), operator.SubscriptionID{Group: group, Subscriber: group + " order"}, operator.RemoveOptions{})
-		harness.Must(t, err)
-		_, err = r.QueueDelete(routes[group].Exchange, false, false, false)
-		harness.Must(t, err)
+	stopAndRemove := func(groups ...string) {
+		harness.Stop(t, bus)
+		for _, group := range groups {
+			_, err := op.RemoveSubscription(t.Context(), operator.SubscriptionID{Group: group, Subscriber: group + " order"}, operator.RemoveOptions{})
+			harness.Must(t, err)
+			_, err = r.QueueDelete(routes[group].Exchange, false, false, false)
+			harness.Must(t, err)
+		}
 	}
+	stopAndRemove(events[1:]...)
 
-	start(func(string) string { return events[0] })
+	bus = start(func(string) string { return events[0] })
 	after := publish(numbers(10, 40))
 	j.WaitExactly(t, store.DB(), slices.Concat(before, after))
 	if got := j.Entries()[len(before):]; !slices.Equal(got, after) {
 		t.Errorf("handled %q, want %q", got, after)
 	}
+
+	// A rollback follows, and then another attempt.
+	stopAndRemove(events[0])
+	for _, event := range events {
+		r.declare(event)
+	}
+	bus = start(func(event string) string { return event })
+	all := slices.Concat(before, after, publish(numbers(40, 45)))
+	j.WaitExactly(t, store.DB(), all)
+	stopAndRemove(events[1:]...)
+	start(func(string) string { return events[0] })
+	j.WaitExactly(t, store.DB(), slices.Concat(all, publish(numbers(45, 50))))
 }
