@@ -31,3 +31,19 @@ func TestEachTestRegistersItsOwnHandlers(t *testing.T) {
 		})
 	}
 }
+
+func TestANestedRegisteredPanicsInsteadOfHanging(t *testing.T) {
+	t.Parallel()
+	subs := captest.Registered(func() {
+		defer cap.Subscribe("order.placed", func(context.Context, int) error { return nil })
+		defer func() {
+			if recover() == nil {
+				t.Error("the inner call did not panic")
+			}
+		}()
+		captest.Registered(func() {})
+	})
+	if len(subs) != 1 {
+		t.Errorf("got %d subscriptions, want the outer one", len(subs))
+	}
+}
