@@ -18,7 +18,7 @@ import (
 // successor with them. The receivers here start again without a pause.
 func TestNATSConsumerIsNotCreatedDuringItsDeletion(t *testing.T) {
 	t.Parallel()
-	for _, deleter := range []string{"an operator", "an instance with an added topic"} {
+	for deleter, least := range map[string]time.Duration{"an operator": time.Second, "an instance with an added topic": 100 * time.Millisecond} {
 		t.Run(deleter, func(t *testing.T) {
 			t.Parallel()
 			cfg, js := natsConfig(t)
@@ -42,7 +42,7 @@ func TestNATSConsumerIsNotCreatedDuringItsDeletion(t *testing.T) {
 			g.seen.WaitFor(t, []string{"later"})
 			successor, err := stream.Consumer(t.Context(), name)
 			harness.Must(t, err)
-			if gap := successor.CachedInfo().Created.Sub(began); gap < time.Second {
+			if gap := successor.CachedInfo().Created.Sub(began); gap < least {
 				t.Errorf("the consumer was created %v after its deletion began", gap)
 			}
 

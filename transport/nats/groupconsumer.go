@@ -14,8 +14,8 @@ import (
 )
 
 // As with a stream, the server frees a deleted consumer's name before it removes its directory. A consumer that is
-// created in between takes the old one's position, and refuses every update. So it must have been missing for
-// recreateDelay, or for noDelay if the group is new or its active receiver has itself completed the deletion.
+// created in between takes the old one's position, and refuses every update. So an instance that has not
+// deleted it waits for recreateDelay. A new group needs noDelay, and so does a deletion under the group's lease.
 const noDelay time.Duration = 0
 
 // isOutdated reports whether a consumer belongs to an earlier pass.
@@ -95,7 +95,6 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 			return nil, err
 		}
 		if exists {
-			// Even this instance's deletion proves nothing, because the server confirms a second one early.
 			delay = recreateDelay
 			missingSince = time.Time{}
 		} else if missingSince.IsZero() {
@@ -108,7 +107,10 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 			continue
 		}
 		if exists && g.isOutdated(state, consumer.CachedInfo().Config) {
-			if err := g.js.DeleteConsumer(ctx, g.cfg.Stream, g.durable); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {
+			err := g.js.DeleteConsumer(ctx, g.cfg.Stream, g.durable)
+			if err == nil {
+				delay = createDelay // the files are gone, unless the server has confirmed a simultaneous second deletion early
+			} else if !errors.Is(err, jetstream.ErrConsumerNotFound) {
 				return nil, err
 			}
 			continue
