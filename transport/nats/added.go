@@ -3,6 +3,7 @@ package nats
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -113,7 +114,7 @@ func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *je
 		_, known := slices.BinarySearch(state.Patterns, pattern)
 		return known
 	})
-	if len(state.Patterns) > 0 && g.streamConfig.Load().Metadata[metadataID] != "" {
+	if len(state.Patterns) > 0 && g.goesBack() {
 		state.Added = broker.Union(state.Added, fresh)
 	}
 	state.Patterns = broker.Union(state.Patterns, fresh)
@@ -152,6 +153,32 @@ func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *je
 	}
 	return nil
 }
+
+// recheckOmitted follows a write of the consumer's filters. That may have removed those of a pattern which another
+// instance has added meanwhile, so the group looks again for missed messages of such patterns.
+func (g *group) recheckOmitted(ctx context.Context, written []string) error {
+	if !g.goesBack() {
+		return nil
+	}
+	err := update(ctx, g.bucket, keyGroup+g.durable, func(state *groupState) error {
+		omitted := slices.DeleteFunc(slices.Clone(state.Patterns), func(pattern string) bool { return slices.Contains(written, pattern) })
+		if len(omitted) == 0 {
+			return errAlreadySaved
+		}
+		state.Added = broker.Union(state.Added, omitted)
+		return nil
+	})
+	if isFull(err) || errors.Is(err, errAlreadySaved) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return g.checkpoint(ctx)
+}
+
+// goesBack reports whether this package has created the stream.
+func (g *group) goesBack() bool { return g.streamConfig.Load().Metadata[metadataID] != "" }
 
 // checkReplaceable refuses to replace a consumer that is in use on the servers 2.10.17 to 2.10.25. There, a late
 // acknowledgement for the old consumer moves the new one past all earlier messages.

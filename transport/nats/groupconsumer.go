@@ -80,6 +80,12 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 	const maxFailures = 3 // a write fails if another instance has just created or deleted the consumer
 	var missingSince time.Time
 	for written, failures := false, 0; ; {
+		consumer, err := g.lookUp(ctx)
+		exists := err == nil
+		if !exists && !errors.Is(err, jetstream.ErrConsumerNotFound) {
+			return nil, err
+		}
+		// The state is read second, so that it has the patterns of all the consumer's filters.
 		state, _, err := load[groupState](ctx, g.bucket, keyGroup+g.durable)
 		if err != nil {
 			return nil, err
@@ -88,11 +94,6 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		cfg := jetstream.ConsumerConfig{
 			Durable: g.durable, Description: g.name, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
 			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: acked + 1, Metadata: current.metadata(state.Pass),
-		}
-		consumer, err := g.lookUp(ctx)
-		exists := err == nil
-		if !exists && !errors.Is(err, jetstream.ErrConsumerNotFound) {
-			return nil, err
 		}
 		if exists {
 			delay = recreateDelay
@@ -137,6 +138,9 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		}
 		_, err = write(ctx, g.cfg.Stream, cfg)
 		if err == nil {
+			if err := g.recheckOmitted(ctx, patterns); err != nil {
+				return nil, err
+			}
 			written = true
 			continue
 		}
