@@ -36,9 +36,9 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 
 // purgeRows deletes a batch of messages.
 func (s *Store) purgeRows(ctx context.Context, p storage.Purge) (deleted int64, err error) {
-	var until int64
+	var until sql.NullInt64
 	if p.Needed != nil {
-		if until, err = s.extendNeeded(ctx, p); err != nil || until == 0 {
+		if until, err = s.extendNeeded(ctx, p); err != nil || !until.Valid {
 			return 0, err
 		}
 	}
@@ -50,14 +50,14 @@ func (s *Store) purgeRows(ctx context.Context, p storage.Purge) (deleted int64, 
 }
 
 // extendNeeded applies p.Needed to a batch, and to the rows that have expired together with its last one. It returns
-// that time in microseconds, or 0 if no row has expired. So another instance's purge cannot bring unchecked rows into the batch.
-func (s *Store) extendNeeded(ctx context.Context, p storage.Purge) (until int64, _ error) {
+// that time in microseconds, or NULL if no row has expired. So another instance's purge cannot bring unchecked rows into the batch.
+func (s *Store) extendNeeded(ctx context.Context, p storage.Purge) (until sql.NullInt64, _ error) {
 	expired, err := inspect(ctx, s, p.Box, p.Limit, func() (expired []storage.SentID, err error) {
 		err = s.operatorSQL(p.Box).LastExpiry(p).Each(ctx, s.own, func(rows *sql.Rows) error { return rows.Scan(&until) })
-		if err != nil || until == 0 {
+		if err != nil || !until.Valid {
 			return nil, err
 		}
-		err = s.operatorSQL(p.Box).ExpiredGivenIDs(p.Version, until).Each(ctx, s.own, func(rows *sql.Rows) error {
+		err = s.operatorSQL(p.Box).ExpiredGivenIDs(p.Version, until.Int64).Each(ctx, s.own, func(rows *sql.Rows) error {
 			var id []byte
 			var topic string
 			if err := rows.Scan(&id, &topic); err != nil {
@@ -69,11 +69,11 @@ func (s *Store) extendNeeded(ctx context.Context, p storage.Purge) (until int64,
 		return expired, err
 	})
 	if err != nil {
-		return 0, err
+		return until, err
 	}
 	needed, err := givenid.Needed(ctx, p, expired)
 	if err != nil {
-		return 0, err
+		return until, err
 	}
 	return until, dialect.Batches(needed, dialect.MaxRows, func(ids []storage.ID) error {
 		return s.inOne(ctx, true, func(ctx context.Context, tx dialect.Conn) error {

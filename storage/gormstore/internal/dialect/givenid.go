@@ -28,12 +28,12 @@ func (o OperatorSQL) OfTenantOrNone(ids []storage.ID, header, tenant string) str
 	return where + ` AND (` + strings.Join([]string{has(tenant, ""), has("", ""), `NOT ` + has("", closingQuote)}, ` OR `) + `)`
 }
 
-// LastExpiry selects the latest expiry among the first p.Limit rows that Purge would delete, in microseconds, or 0.
+// LastExpiry selects the latest expiry among the first p.Limit rows that Purge would delete, in microseconds, or NULL.
 func (o OperatorSQL) LastExpiry(p storage.Purge) Query {
 	where, order := o.IndexScan(ByExpiry, OneVersion(p.Version))
 	where += ` AND due_at IS NULL AND expires_at <= ` + o.after(-p.Grace)
 	rows := o.FirstRows(`SELECT expires_at FROM `+o.From(ByExpiry)+` WHERE `+where+` ORDER BY `+order, p.Limit)
-	return o.Query(`SELECT COALESCE(` + o.Micros(`max(expires_at)`) + `, 0) FROM (` + rows + `) AS e`)
+	return o.Query(`SELECT ` + o.Micros(`max(expires_at)`) + ` FROM (` + rows + `) AS e`)
 }
 
 // ExpiredGivenIDs selects the id and the topic of the sent rows with a given id that have expired until a time in microseconds.
