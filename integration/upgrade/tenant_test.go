@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -95,7 +96,8 @@ func (d *deployment) tenantDigests() (digests []string) {
 }
 
 // testTenantsKeys has one version's tracker store a key for a tenant, and a key without one. For the other version,
-// the first counts for no other tenant, and the second for all.
+// each counts where it was stored, and the first for no other tenant. Up to 0.13.0, a message without a tenant saw the
+// keys of all tenants, and its own key counted for all. For the working tree, no tenant is a tenant of its own.
 func testTenantsKeys(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 	t.Helper()
 	const tenant = `R&D <"é">`
@@ -117,15 +119,18 @@ func testTenantsKeys(t *testing.T, d *deployment, firstProgram, secondProgram st
 	}
 	first.stop()
 
+	workingTree, err := os.Executable()
+	must(t, err)
 	second := start(t, secondProgram, "second", d.cfg)
 	for _, c := range []struct {
 		tenant, key string
 		isNew       bool
 	}{
 		{tenant: tenant, key: "own"},
-		{tenant: "", key: "own"},
+		{tenant: "", key: "common"},
+		{tenant: "", key: "own", isNew: secondProgram == workingTree},
 		{tenant: "acme", key: "own", isNew: true},
-		{tenant: "acme", key: "common"},
+		{tenant: "acme", key: "common", isNew: firstProgram == workingTree},
 	} {
 		if got := isNew(second, c.tenant, c.key); got != c.isNew {
 			t.Errorf("the key %q of the tenant %q: new is %t", c.key, c.tenant, got)
