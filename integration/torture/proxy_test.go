@@ -3,6 +3,7 @@ package torture
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -79,7 +80,9 @@ func (n *network) disturb(kind string, lasts time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	for _, name := range names {
+	// The last toxic goes first. Toxiproxy leaves a removed toxic in a connection that the toxic has seen end.
+	// If a later toxic still runs there, the next one to be added makes Toxiproxy panic.
+	for _, name := range slices.Backward(names) {
 		if err := n.proxy.Toxics.RemoveToxic(ctx, name); err != nil {
 			return fmt.Errorf("after %s: %w", kind, err)
 		}
