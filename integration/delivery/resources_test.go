@@ -96,7 +96,11 @@ func TestCleanupUnderLoadDeletesOnlyExpiredRows(t *testing.T) {
 		harness.Must(t, store.DB().Exec(history(store.DB()), expired).Error)
 		harness.Start(t, bus)
 		var want []string
+		budget := testwait.NewBudget(testwait.Timeout)
 		for i := 0; harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE name = 'old'") > 0 || i < 50; i++ {
+			if budget.Spent() {
+				t.Fatalf("expired rows are left after %s", testwait.Timeout)
+			}
 			harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", fmt.Sprint(i)))
 			want = append(want, fmt.Sprint(i))
 		}
