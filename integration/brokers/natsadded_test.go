@@ -91,6 +91,21 @@ func (g *natsGroup) sendAlternately(added, known string) (ofAdded, ofKnown []str
 	return ofAdded, ofKnown
 }
 
+// movePast moves the consumer past the stored messages that it has no filter for, with a message of the topic a.
+func (g *natsGroup) movePast(js jetstream.JetStream) {
+	t := g.t
+	t.Helper()
+	send(t, g.sender, "a", "passes it")
+	consumer, err := js.Consumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)
+	harness.Must(t, err)
+	passing, err := consumer.Next(jetstream.FetchMaxWait(testwait.Timeout))
+	harness.Must(t, err)
+	if passing.Subject() != "gocap.a" {
+		t.Fatalf("the consumer has delivered a message of %s", passing.Subject())
+	}
+	harness.Must(t, passing.DoubleAck(t.Context()))
+}
+
 func TestNATSAddedTopicGetsItsStoredMessages(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -172,14 +187,7 @@ func TestNATSAddedTopicGetsAMessageThatIsSentMeanwhile(t *testing.T) {
 	go func() { declared <- late.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"b"}}) }()
 	testwait.Receive(t, "the instance writes its topic", writing)
 	send(t, g.sender, "b", "meanwhile")
-	send(t, g.sender, "a", "passes it")
-	stream, err := js.Stream(t.Context(), "gocap")
-	harness.Must(t, err)
-	consumer, err := stream.Consumer(t.Context(), <-stream.ConsumerNames(t.Context()).Name())
-	harness.Must(t, err)
-	passing, err := consumer.Next(jetstream.FetchMaxWait(testwait.Timeout))
-	harness.Must(t, err)
-	harness.Must(t, passing.DoubleAck(t.Context()))
+	g.movePast(js)
 	close(proceed)
 	harness.Must(t, testwait.Receive(t, "the topic is declared", declared))
 	g.start("a", "b")

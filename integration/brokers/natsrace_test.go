@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	natsgo "github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -66,17 +65,7 @@ func TestNATSAddedTopicOutlastsALateUpdateOfTheConsumer(t *testing.T) {
 	proceed <- struct{}{}
 	testwait.Receive(t, "the server has its filters", waiting)
 	send(t, g.sender, "c", "meanwhile")
-	send(t, g.sender, "a", "passes it")
-	stream, err := js.Stream(t.Context(), "gocap")
-	harness.Must(t, err)
-	consumer, err := stream.Consumer(t.Context(), <-stream.ConsumerNames(t.Context()).Name())
-	harness.Must(t, err)
-	passing, err := consumer.Next(jetstream.FetchMaxWait(testwait.Timeout))
-	harness.Must(t, err)
-	if passing.Subject() != "gocap.a" {
-		t.Fatalf("the consumer has delivered a message of %s", passing.Subject())
-	}
-	harness.Must(t, passing.DoubleAck(t.Context()))
+	g.movePast(js)
 	proceed <- struct{}{}
 	harness.Must(t, testwait.Receive(t, "the topic is declared", declared))
 
