@@ -2,11 +2,14 @@ package brokers
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
 
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -40,35 +43,84 @@ func (g *updateGate) Write(p []byte) (int, error) {
 	return g.Conn.Write(p)
 }
 
+// slowDeclare is an instance that stops before its first write of the consumer, and again before its next request.
+type slowDeclare struct {
+	t        *testing.T
+	waiting  chan struct{}
+	proceed  chan struct{}
+	declared chan error
+	cancel   context.CancelFunc
+}
+
+// declareSlowly returns when the instance is about to write its filters.
+func (g *natsGroup) declareSlowly(topic string) *slowDeclare {
+	t := g.t
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	s := &slowDeclare{t: t, waiting: make(chan struct{}, 2), proceed: make(chan struct{}), declared: make(chan error, 1), cancel: cancel}
+	wait := func() {
+		s.waiting <- struct{}{}
+		select {
+		case <-s.proceed:
+		case <-ctx.Done():
+		}
+	}
+	cfg := g.cfg
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(&updateGate{before: wait, after: wait})}
+	slow := closing(t, nats.New(cfg))
+	go func() { s.declared <- slow.Declare(ctx, transport.Source{Group: "g.v1", Topics: []string{topic}}) }()
+	testwait.Receive(t, "the slow instance writes its filters", s.waiting)
+	return s
+}
+
+func (s *slowDeclare) write() {
+	s.t.Helper()
+	s.proceed <- struct{}{}
+	testwait.Receive(s.t, "the server has its filters", s.waiting)
+}
+
+func (s *slowDeclare) finish() {
+	s.t.Helper()
+	s.proceed <- struct{}{}
+	harness.Must(s.t, testwait.Receive(s.t, "the topic is declared", s.declared))
+}
+
 // Consumers have no conditional update, so a slow instance removes the filter that another one has just added.
 func TestNATSAddedTopicOutlastsALateUpdateOfTheConsumer(t *testing.T) {
 	t.Parallel()
 	cfg, js := natsConfig(t)
 	g := newNATSGroup(t, cfg, false)
 	declare(t, g.sender, "g", "a")
-	waiting := make(chan struct{}, 2)
-	proceed := make(chan struct{})
-	wait := func() {
-		waiting <- struct{}{}
-		select {
-		case <-proceed:
-		case <-t.Context().Done():
-		}
-	}
-	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(&updateGate{before: wait, after: wait})}
-	slow := closing(t, nats.New(cfg))
-	declared := make(chan error, 1)
-	go func() { declared <- slow.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"b"}}) }()
-
-	testwait.Receive(t, "the slow instance writes its filters", waiting)
+	slow := g.declareSlowly("b")
 	declare(t, g.sender, "g", "c")
-	proceed <- struct{}{}
-	testwait.Receive(t, "the server has its filters", waiting)
+	slow.write()
 	send(t, g.sender, "c", "meanwhile")
 	g.movePast(js)
-	proceed <- struct{}{}
-	harness.Must(t, testwait.Receive(t, "the topic is declared", declared))
+	slow.finish()
 
 	g.start("a", "b", "c")
 	g.want("meanwhile")
+}
+
+// A pull that finds nothing moves the consumer to the end of the stream, and the server does not report that.
+func TestNATSAddedTopicGetsAMessageThatAnIdleConsumerHasPassed(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	g := newNATSGroup(t, cfg, false)
+	declare(t, g.sender, "g", "a")
+	g.movePast(js) // before its first delivery, a consumer reports its true position
+	slow := g.declareSlowly("b")
+	send(t, g.sender, "b", "meanwhile")
+	consumer, err := js.Consumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)
+	harness.Must(t, err)
+	if _, err := consumer.Next(jetstream.FetchMaxWait(refresh)); !errors.Is(err, natsgo.ErrTimeout) {
+		t.Fatalf("the pull returned %v", err)
+	}
+	slow.write()
+	slow.finish()
+
+	send(t, g.sender, "b", "later")
+	g.start("a", "b")
+	g.seen.WaitFor(t, []string{"later"})
+	g.seen.Exactly(t, []string{"meanwhile", "later"})
 }

@@ -132,11 +132,8 @@ func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *je
 	}
 	// Until the patterns are saved and the consumer has their filters, it may go past any message.
 	reads := len(fresh) == 0 && consumer != nil && len(uncovered(filtersOf(consumer), g.filters(state.Added...))) == 0
-	reached := log.LastSeq
-	if reads {
-		reached = max(state.Acked, consumer.Delivered.Stream)
-	}
-	missed := start < reached
+	// Its reported position proves nothing, because that leaves out what an idle pull has passed.
+	missed := start < log.LastSeq
 	if missed && len(fresh) > 0 {
 		if err := g.checkReplaceable(consumer); err != nil {
 			return err
