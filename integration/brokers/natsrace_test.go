@@ -85,6 +85,12 @@ func (s *slowDeclare) finish() {
 	harness.Must(s.t, testwait.Receive(s.t, "the topic is declared", s.declared))
 }
 
+func (s *slowDeclare) abort() {
+	s.t.Helper()
+	s.cancel()
+	_ = testwait.Receive(s.t, "the instance has stopped", s.declared) // it was cancelled
+}
+
 // Consumers have no conditional update, so a slow instance removes the filter that another one has just added.
 func TestNATSAddedTopicOutlastsALateUpdateOfTheConsumer(t *testing.T) {
 	t.Parallel()
@@ -123,4 +129,35 @@ func TestNATSAddedTopicGetsAMessageThatAnIdleConsumerHasPassed(t *testing.T) {
 	g.start("a", "b")
 	g.seen.WaitFor(t, []string{"later"})
 	g.seen.Exactly(t, []string{"meanwhile", "later"})
+}
+
+// The slow instance does not look again, or only after another one has recorded what the group has handled.
+func TestNATSAddedTopicOutlastsALateUpdateThatOthersFind(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"the slow instance stops", "another topic is added"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg, js := natsConfig(t)
+			g := newNATSGroup(t, cfg, false)
+			declare(t, g.sender, "g", "a")
+			slow := g.declareSlowly("b")
+			declare(t, g.sender, "g", "c")
+			slow.write()
+			send(t, g.sender, "c", "meanwhile")
+			send(t, g.sender, "d", "stored")
+			g.movePast(js)
+			if name == "the slow instance stops" {
+				slow.abort()
+				declare(t, g.sender, "g", "c")
+			} else {
+				declare(t, g.sender, "g", "d")
+				slow.finish()
+			}
+
+			send(t, g.sender, "c", "later")
+			g.start("a", "b", "c", "d")
+			g.seen.WaitFor(t, []string{"later"})
+			g.seen.Exactly(t, []string{"meanwhile", "stored", "later"})
+		})
+	}
 }

@@ -174,6 +174,17 @@ func (g *group) recheckOmitted(ctx context.Context, written []string) error {
 	return g.checkpoint(ctx)
 }
 
+// noteUnread makes the group look for missed messages of the patterns that its consumer has no filter for.
+// The instance whose late update has removed such a filter may have stopped before recheckOmitted.
+func (g *group) noteUnread(state *groupState, consumer *jetstream.ConsumerInfo) {
+	filters := filtersOf(consumer)
+	if !g.goesBack() || slices.Equal(filters, limitFilters(g.filters(state.Patterns...))) {
+		return
+	}
+	unread := slices.DeleteFunc(slices.Clone(state.Patterns), func(pattern string) bool { return len(uncovered(filters, g.filters(pattern))) == 0 })
+	state.Added = broker.Union(state.Added, unread)
+}
+
 // goesBack reports whether this package has created the stream.
 func (g *group) goesBack() bool { return g.streamConfig.Load().Metadata[metadataID] != "" }
 
