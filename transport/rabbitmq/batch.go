@@ -29,8 +29,8 @@ func (r *receiver) pump(ctx context.Context) {
 	r.signal()
 }
 
-// more queues the next delivery, or reports that there will be none. Once ctx has ended, it discards
-// what the broker still sends, which closing the channel returns to the queue.
+// more queues the next delivery, or reports that there will be none. Once ctx has ended or a resize
+// waits, it discards what the broker still sends, which closing the channel returns to the queue.
 func (r *receiver) more(ctx context.Context) bool {
 	select {
 	case d, ok := <-r.in:
@@ -39,6 +39,10 @@ func (r *receiver) more(ctx context.Context) bool {
 		}
 		r.active.Store(true)
 		r.mu.Lock()
+		if r.postponedWindow > 0 {
+			r.mu.Unlock()
+			return true
+		}
 		r.queued = append(r.queued, d)
 		r.mu.Unlock()
 		r.signal()

@@ -179,6 +179,7 @@ func (r *receiver) flushLoop() {
 		select {
 		case <-r.inFlight.wake:
 			r.flush()
+			r.resizeIfStored()
 		case <-r.end:
 			r.flush()
 			return

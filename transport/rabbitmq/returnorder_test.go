@@ -227,22 +227,11 @@ func TestElectedReceiverShrinksItsWindowAfterTheSortedMessages(t *testing.T) {
 	tr := open(t, cfg)
 	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 100}
 	must(t, tr.Declare(t.Context(), src))
-	send := func(seq int) {
-		m := message("a", fmt.Sprintf("%0*d", size, seq))
-		m.Headers[transport.HeaderKey] = "k"
-		m.Seq = int64(seq)
-		stored(t, tr.Send(t.Context(), []*transport.Message{m}))
-	}
+	send := func(seq int) { sendSized(t, tr, seq, size) }
 	for seq := returned; seq > 0; seq-- { // the worst order that competing receivers can leave
 		send(seq)
 	}
-	client(t).on(func(ch *amqp091.Channel) error { // closing the channel returns them
-		in, err := ch.Consume(src.Group, "", false, false, false, false, nil)
-		for n := 0; err == nil && n < returned; n++ {
-			<-in
-		}
-		return err
-	})
+	takeAndReturn(t, src.Group, returned)
 	for i := range fresh {
 		send(returned + 1 + i)
 	}
@@ -270,4 +259,74 @@ func TestElectedReceiverShrinksItsWindowAfterTheSortedMessages(t *testing.T) {
 		t.Errorf("the first receiver has delivered %v, want at least %d messages in order", got, returned)
 	}
 	wantError(t, err, transport.ErrUnavailable, "resized")
+}
+
+// The backlog behind the returned messages exceeds the overdraft while those are being stored.
+func TestElectedReceiverKeepsItsSortedMessagesBeforeABacklog(t *testing.T) {
+	t.Parallel()
+	const returned, fresh, size = 20, 60, 1000
+	tr := open(t, rabbitmq.Config{RefreshInterval: time.Second, WindowBytes: returned * size / 2})
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 100}
+	must(t, tr.Declare(t.Context(), src))
+	for seq := returned; seq > 0; seq-- {
+		sendSized(t, tr, seq, size)
+	}
+	takeAndReturn(t, src.Group, returned)
+	for i := range fresh {
+		sendSized(t, tr, returned+1+i, size)
+	}
+
+	src.Ordered = true
+	src.Elect = func(ctx context.Context, _ string, receive func(context.Context) error) error { return receive(ctx) }
+	ctx, stop := context.WithTimeout(t.Context(), wait)
+	defer stop()
+	var got []int
+	storeTime := time.Second // of the first batch
+	store := func(ctx context.Context, batch []transport.Delivery) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(storeTime):
+			storeTime = 0
+		}
+		for _, d := range batch {
+			seq, err := strconv.Atoi(string(d.Message().Body))
+			must(t, err)
+			if !slices.Contains(got, seq) { // as an inbox does
+				got = append(got, seq)
+			}
+			must(t, d.Ack())
+		}
+		if len(got) == returned+fresh {
+			stop()
+		}
+	}
+	wantError(t, tr.Receive(ctx, src, store), transport.ErrUnavailable, "resized")
+	for ctx.Err() == nil {
+		_ = tr.Receive(ctx, src, store) // the result shows a failure
+	}
+	if len(got) != returned+fresh || !slices.IsSorted(got) {
+		t.Errorf("got %v, want %d messages in order", got, returned+fresh)
+	}
+}
+
+// sendSized sends a message of one key, whose body is its seq.
+func sendSized(t *testing.T, tr transport.Transport, seq, size int) {
+	t.Helper()
+	m := message("a", fmt.Sprintf("%0*d", size, seq))
+	m.Headers[transport.HeaderKey] = "k"
+	m.Seq = int64(seq)
+	stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+}
+
+// takeAndReturn consumes n messages, and returns them by closing the channel.
+func takeAndReturn(t *testing.T, queue string, n int) {
+	t.Helper()
+	client(t).on(func(ch *amqp091.Channel) error {
+		in, err := ch.Consume(queue, "", false, false, false, false, nil)
+		for i := 0; err == nil && i < n; i++ {
+			<-in
+		}
+		return err
+	})
 }

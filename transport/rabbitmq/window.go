@@ -66,10 +66,15 @@ func (r *receiver) coverReturns(ready int) {
 	}
 }
 
+// holdsReturned reports whether an elected receiver has returned messages that are not yet stored. The caller holds mu.
+func (r *receiver) holdsReturned() bool {
+	return r.consumers != nil && !r.inFlight.flushedThrough(r.lastReturnedTag)
+}
+
 // resizeMayReorder reports whether an elected receiver holds returned messages, of which a smaller window could sort
 // only a part, or whether messages that an earlier resize has returned may still wait. The caller holds mu.
 func (r *receiver) resizeMayReorder() bool {
-	if r.consumers != nil && !r.inFlight.flushedThrough(r.lastReturnedTag) {
+	if r.holdsReturned() {
 		return true
 	}
 	if !r.src.Ordered || !r.returned {
@@ -95,9 +100,25 @@ func (r *receiver) weigh(d amqp091.Delivery) {
 		sum /= orderOverdraft
 	}
 	next := r.weights.fitting(r.t.cfg.WindowBytes, r.maxWindow)
+	shrinks := sum > r.t.cfg.WindowBytes && next < r.src.Window
+	if shrinks && !r.returned && r.holdsReturned() { // all returned messages have come, so only the backlog is too much
+		r.postponedWindow = next
+		shrinks = false
+	}
 	r.mu.Unlock()
-	if sum > r.t.cfg.WindowBytes && next < r.src.Window {
+	if shrinks {
 		r.resize(next)
+	}
+}
+
+// resizeIfStored carries out a postponed resize once the returned messages are stored.
+func (r *receiver) resizeIfStored() {
+	r.mu.Lock()
+	window := r.postponedWindow
+	due := window > 0 && !r.holdsReturned()
+	r.mu.Unlock()
+	if due {
+		r.resize(window)
 	}
 }
 
