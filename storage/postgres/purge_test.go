@@ -131,3 +131,20 @@ func BenchmarkPurge(b *testing.B) {
 		})
 	}
 }
+
+// An operator may give rows any past expiry. Microseconds since the epoch cannot express the first, and
+// PostgreSQL rounds them when it converts the next two.
+func TestPurgeDeletesRowsThatExpiredLongAgo(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, quiet())
+	p := storage.Purge{Box: storage.Outbox, Version: sqltest.Version, Limit: 2}
+	p.Needed = func(context.Context, []storage.SentID) ([]storage.ID, error) { return nil, nil }
+	for _, expiry := range []string{"-infinity", "1000-01-01 00:00:00.000001Z", "1000-01-01 00:00:00.000003Z", "0001-01-01Z", "1969-12-31Z", "epoch"} {
+		must(t, s.DB().Exec(`DELETE FROM cap_published`).Error)
+		must(t, s.DB().Exec(expired, 1).Error)
+		must(t, s.DB().Exec(`UPDATE cap_published SET expires_at = ?::text::timestamptz WHERE name = 'old'`, expiry).Error)
+		if n, err := s.Purge(t.Context(), p); err != nil || n != 2 {
+			t.Errorf("%s: %d of 2 rows were purged: %v", expiry, n, err)
+		}
+	}
+}

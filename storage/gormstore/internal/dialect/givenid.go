@@ -29,11 +29,13 @@ func (o OperatorSQL) OfTenantOrNone(ids []storage.ID, header, tenant string) str
 }
 
 // LastExpiry selects the latest expiry among the first p.Limit rows that Purge would delete, in microseconds, or NULL.
+// An earlier time counts as the Unix epoch, because PostgreSQL cannot convert -infinity, and rounds very distant times.
 func (o OperatorSQL) LastExpiry(p storage.Purge) Query {
 	where, order := o.IndexScan(ByExpiry, OneVersion(p.Version))
 	where += ` AND due_at IS NULL AND expires_at <= ` + o.after(-p.Grace)
 	rows := o.FirstRows(`SELECT expires_at FROM `+o.From(ByExpiry)+` WHERE `+where+` ORDER BY `+order, p.Limit)
-	return o.Query(`SELECT ` + o.Micros(`max(expires_at)`) + ` FROM (` + rows + `) AS e`)
+	last := `CASE WHEN max(expires_at) < ` + o.Timestamp(`0`) + ` THEN 0 ELSE ` + o.Micros(`max(expires_at)`) + ` END`
+	return o.Query(`SELECT ` + last + ` FROM (` + rows + `) AS e`)
 }
 
 // ExpiredGivenIDs selects the id and the topic of the sent rows with a given id that have expired until a time in microseconds.
