@@ -12,6 +12,7 @@ import (
 
 // The server closes each connection while the slow link still holds its answer, and the next fault follows at once.
 func TestSlowLinksFollowEachOtherWhileConnectionsEnd(t *testing.T) {
+	t.Parallel()
 	const answer = "whole"
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, answer)
