@@ -91,16 +91,24 @@ func (s *slowDeclare) abort() {
 	_ = testwait.Receive(s.t, "the instance has stopped", s.declared) // it was cancelled
 }
 
-// Consumers have no conditional update, so a slow instance removes the filter that another one has just added.
-func TestNATSAddedTopicOutlastsALateUpdateOfTheConsumer(t *testing.T) {
-	t.Parallel()
-	cfg, js := natsConfig(t)
-	g := newNATSGroup(t, cfg, false)
+// removeFilterLate lets a slow instance that adds the topic b remove the filter of c, which another one has just added.
+// Consumers have no conditional update. It then sends a message of c.
+func (g *natsGroup) removeFilterLate() *slowDeclare {
+	t := g.t
+	t.Helper()
 	declare(t, g.sender, "g", "a")
 	slow := g.declareSlowly("b")
 	declare(t, g.sender, "g", "c")
 	slow.write()
 	send(t, g.sender, "c", "meanwhile")
+	return slow
+}
+
+func TestNATSAddedTopicOutlastsALateUpdateOfTheConsumer(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	g := newNATSGroup(t, cfg, false)
+	slow := g.removeFilterLate()
 	g.movePast(js)
 	slow.finish()
 
@@ -139,11 +147,7 @@ func TestNATSAddedTopicOutlastsALateUpdateThatOthersFind(t *testing.T) {
 			t.Parallel()
 			cfg, js := natsConfig(t)
 			g := newNATSGroup(t, cfg, false)
-			declare(t, g.sender, "g", "a")
-			slow := g.declareSlowly("b")
-			declare(t, g.sender, "g", "c")
-			slow.write()
-			send(t, g.sender, "c", "meanwhile")
+			slow := g.removeFilterLate()
 			send(t, g.sender, "d", "stored")
 			g.movePast(js)
 			if name == "the slow instance stops" {
