@@ -4,8 +4,10 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/consumer/orderkey"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/message/wire"
 	"github.com/capbus/gocap/storage"
@@ -24,6 +26,9 @@ const (
 
 // TakeLatest implements attempt.Subscription.
 func (rt *route) TakeLatest(ctx context.Context, head *engine.Row) []*engine.Row {
+	if orderkey.IsDerived(head.Key) { // a release with Sequential has stored them, so their messages have different keys
+		return nil
+	}
 	c := rt.group.c
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
@@ -77,7 +82,11 @@ func (l *latestRun) read(ctx context.Context) error {
 		return err
 	}
 	waiting = waiting[1:]
-	if end := slices.IndexFunc(waiting, func(h storage.Head) bool { return h.DueIn > 0 || h.Living && h.Owner != lease.Number() }); end >= 0 {
+	barrier := l.rt.group.rollout.Barrier(ctx, l.head, time.Now())
+	mustWait := func(h storage.Head) bool {
+		return h.DueIn > 0 || h.Living && h.Owner != lease.Number() || h.Seq > barrier
+	}
+	if end := slices.IndexFunc(waiting, mustWait); end >= 0 {
 		waiting = waiting[:end]
 	}
 	for size := firstLatestPage; len(waiting) > 0; size = min(size*latestPageGrowth, maxLatestRun) {

@@ -33,8 +33,10 @@ type definition struct {
 	differs bool
 	// hasMoves is true if a handler has been in more than one subscription.
 	hasMoves bool
-	// onlyOwnKeys has the shared orders for which hasOtherKeys has been false.
-	onlyOwnKeys sync.Map
+	// staysSequential has the shared orders that are sequences here, but not in this instance.
+	staysSequential []string
+	// barriers has the last barrier of each kindInOrder.
+	barriers sync.Map
 }
 
 // lackingHandler has what decides the rows of a handler.
@@ -88,6 +90,9 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 		d.awaiting[rt.Name] = d.arriving[rt.Name] || slices.ContainsFunc(rt.Siblings.Of(rt.Name), func(name string) bool { return d.arriving[name] })
 		s := stored.Subscription(rt.Name)
 		d.differs = d.differs || s == nil || slices.ContainsFunc(rt.Topics(), func(topic string) bool { return !slices.Contains(s.Topics(), topic) })
+		if s != nil && s.Order == groupdef.Sequential && rt.SharesOrder() && !rt.Sequential {
+			d.staysSequential = append(d.staysSequential, rt.Name)
+		}
 	}
 	return d
 }
@@ -108,6 +113,7 @@ func definedRoute(s *groupdef.Subscription, h groupdef.Handler) attempt.Route {
 func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record, keys orderkey.Keys) []*storage.Record {
 	d := g.defined()
 	g.sendHome(own, func(*storage.Record) orderkey.Keys { return keys })
+	d.keepSequences(own, keys)
 	if len(d.lacking)+len(d.lost) == 0 {
 		return nil
 	}

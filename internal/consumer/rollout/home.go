@@ -1,13 +1,11 @@
 package rollout
 
 import (
-	"context"
 	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/consumer/orderkey"
-	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/storage"
@@ -102,43 +100,4 @@ func (g *Group) AwaitsRows(subscriber string) bool { return g.defined().awaiting
 func (g *Group) IsHead(r *engine.Row) bool {
 	d := g.defined()
 	return !d.awaiting[r.Subscriber] && !r.QueuedAt().Before(d.since)
-}
-
-// IsBehindOtherKeys reports whether a row of a shared order must wait for those with another kind of key. A row that
-// has moved into a sequence has such a key, because its partition is unknown.
-func (g *Group) IsBehindOtherKeys(ctx context.Context, r *engine.Row) bool {
-	rt := g.ro.routeOf(r.Record)
-	if !rt.SharesOrder() || orderkey.IsSequence(r.Key) != rt.Sequential {
-		return false
-	}
-	d := g.defined()
-	if _, known := d.onlyOwnKeys.Load(rt); known {
-		return false
-	}
-	other, err := hasOtherKeys(ctx, r.Lease, rt)
-	if other && r.Age > time.Minute {
-		detail := condition.Subscription(rt.Name, g.name) + " has some with other keys; retry or give up those that fail"
-		g.ro.cfg.Conditions.Warn(ctx, condition.EarlierRows, rt.LogKey(), detail)
-	}
-	if other || err != nil {
-		return true
-	}
-	d.onlyOwnKeys.Store(rt, true)
-	return false
-}
-
-// hasOtherKeys reports whether a shared order has unfinished rows with a kind of key that new messages do not get.
-func hasOtherKeys(ctx context.Context, lease *engine.Lease, rt *attempt.Route) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
-	defer cancel()
-	for _, after := range orderkey.Ranges() {
-		heads, err := lease.Heads(ctx, storage.HeadQuery{Group: rt.Group, Subscriber: rt.Name, After: after, Limit: 1})
-		if err != nil || len(heads) == 0 {
-			return false, err
-		}
-		if orderkey.IsSequence(heads[0].Key) != rt.Sequential {
-			return true, nil
-		}
-	}
-	return false, nil
 }

@@ -89,12 +89,23 @@ func (g *Group) Narrow(running []Subscription, isGone func(s *Subscription, h Ha
 				g.takeAway(s, h)
 			}
 		}
-		hasOrder := func(r Subscription) bool { return r.Order == s.Order }
-		if len(variants) > 0 && !slices.ContainsFunc(variants, hasOrder) {
-			g.setOrder(s, variants[0].Order)
-		}
+		g.followOrder(s, variants)
 	}
 	g.dropEmpty()
+}
+
+// followOrder gives a subscription an order that one of its instances has. A sequence stays while any has it, because
+// it also keeps the order of each key.
+func (g *Group) followOrder(s *Subscription, variants []Subscription) {
+	anyHas := func(order Order) bool {
+		return slices.ContainsFunc(variants, func(r Subscription) bool { return r.Order == order })
+	}
+	switch {
+	case anyHas(Sequential):
+		g.setOrder(s, Sequential)
+	case len(variants) > 0 && !anyHas(s.Order):
+		g.setOrder(s, variants[0].Order)
+	}
 }
 
 func (g *Group) takeAway(s *Subscription, h Handler) {

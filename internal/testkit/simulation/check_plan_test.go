@@ -172,7 +172,7 @@ func (r *replica) knownAsStopped() time.Duration {
 func (f *fleet) mustPrecede(first, second placedEffect) bool {
 	shared := second.name == planOrder
 	switch {
-	case first.key != second.key && (!shared || !f.sequential), !shared && !f.keepsKeys(first, second):
+	case first.key != second.key && (!shared || !f.sequential || f.switches), !shared && !f.keepsKeys(first, second):
 		return false
 	case first.key == second.key && f.keptTogether(first, second):
 		return true

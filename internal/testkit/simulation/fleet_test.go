@@ -243,7 +243,7 @@ func (f *fleet) subscription(r *replica, pattern string) subscribe.Subscription 
 		}
 	}
 	switch {
-	case decl.inOrder && f.sequential:
+	case decl.inOrder && f.sequential != decl.switched:
 		opts = append(opts, subscribe.Sequential(planOrder))
 	case decl.inOrder:
 		opts = append(opts, subscribe.OrderedWith(planOrder))

@@ -33,6 +33,7 @@ type declaration struct {
 
 	unordered  bool // otherwise it has at least the default order
 	latestOnly bool
+	switched   bool // the order is Sequential instead of OrderedWith, or the reverse
 }
 
 // program is the handlers of a release, by their patterns.
@@ -66,6 +67,9 @@ func (p program) String() string {
 		} else if p[pattern].unordered {
 			text += " unordered"
 		}
+		if p[pattern].switched {
+			text += " (switched)"
+		}
 		if p[pattern].latestOnly {
 			text += " (latest only)"
 		}
@@ -93,6 +97,7 @@ type rollout struct {
 type plan struct {
 	seed                uint64
 	sequential, sharded bool
+	switches            bool  // some releases have the other kind of order
 	workers             int   // Options.Concurrency
 	failsEvery          int64 // of a replica's calls of Relabel and KeyHeads; 0 for none
 	rollouts            []rollout
@@ -157,7 +162,27 @@ func drawPlan(seed uint64) *plan {
 	p.drawWorkersChanges(d)
 	p.drawOrderChanges(d)
 	p.workers = oneOf(d, 2, 2, 0)
+	p.drawSwitches(d)
 	return p
+}
+
+// drawSwitches exchanges OrderedWith and Sequential in any release.
+func (p *plan) drawSwitches(d dice) {
+	p.switches = !p.sharded && d.percent(25)
+	for i, r := range p.rollouts {
+		if !p.switches || d.percent(50) {
+			continue
+		}
+		next := maps.Clone(r.program)
+		for pattern, decl := range next {
+			if decl.inOrder {
+				decl.switched = true
+				decl.latestOnly = false
+				next[pattern] = decl
+			}
+		}
+		p.rollouts[i].program = next
+	}
 }
 
 // drawOrderChanges adds Unordered or Ordered to handlers with the default order, and removes it, in any release.

@@ -79,9 +79,10 @@ func (f *fleet) setWorkers(ctx context.Context, byName map[string]int) {
 	f.expectNoError("create an operator", err)
 	for name, workers := range byName {
 		_, err := op.SetWorkers(ctx, operator.SubscriptionID{Group: defaultGroup, Subscriber: name}, workers, operator.WorkersOptions{})
-		if !f.sequential || name != planOrder {
+		isRefused := errors.Is(err, operator.ErrFixedWorkers)
+		if isSequence := f.sequential && !f.switches || f.switches && isRefused; !isSequence || name != planOrder {
 			f.expectNoError("set the workers", err)
-		} else if !errors.Is(err, operator.ErrFixedWorkers) {
+		} else if !isRefused {
 			f.violate(limitExceeded, "setting the workers of a sequential order returns %v", err)
 		}
 	}
