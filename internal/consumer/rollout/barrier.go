@@ -24,9 +24,11 @@ const (
 	headPageGrowth = 16
 )
 
+// kindInOrder has a version because a search sees only the rows of one.
 type kindInOrder struct {
-	rt   *attempt.Route
-	kind orderkey.Kind
+	rt      *attempt.Route
+	version string
+	kind    orderkey.Kind
 }
 
 // barrier is the seq of the oldest unfinished row of another kind, as found by a search that has begun at a time.
@@ -42,7 +44,7 @@ func (g *Group) Barrier(ctx context.Context, head *engine.Row, readAt time.Time)
 		return noBarrier
 	}
 	d := g.defined()
-	key := kindInOrder{rt, orderkey.KindOf(head.Key)}
+	key := kindInOrder{rt, head.Lease.Version(), orderkey.KindOf(head.Key)}
 	if stored, found := d.barriers.Load(key); found {
 		last, _ := stored.(barrier)
 		mayMissRows := last.seq == noBarrier && d.mixesKeys(rt.Name) && !readAt.Before(last.begun)
