@@ -54,8 +54,21 @@ func (k *orderCheck) assignKeys(ctx context.Context, failed []*candidate) error 
 			}
 			c.key = cmp.Or(key, c.key)
 		}
+		if k.mayPrecedeOtherKind(c.Row) {
+			c.unguarded = cmp.Or(c.unguarded, inChangedOrder)
+		}
 	}
 	return nil
+}
+
+// mayPrecedeOtherKind reports whether a row's shared order may have switched between OrderedWith and Sequential since
+// the row was stored. Even after a rollback, no search by its key finds the later rows from that time.
+func (k *orderCheck) mayPrecedeOtherKind(row *storage.Row) bool {
+	return slices.ContainsFunc(k.defined, func(g *groupdef.Group) bool {
+		s := g.Subscription(row.Subscriber)
+		isOfRow := s != nil && g.Version == row.Version && g.Name == row.Group
+		return isOfRow && s.SharesOrder() && (s.MixedKeys || row.AddedAt.Before(s.MixedUntil))
+	})
 }
 
 // destination is what the running instances do with the messages that follow a row.

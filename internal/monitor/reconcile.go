@@ -142,6 +142,9 @@ func (r *Reporter) endMixedKeys(ctx context.Context, g *groupdef.Group, running 
 		_, err = groupdef.Update(ctx, r.store, g.Version, g.Name, func(stored *groupdef.Group) error {
 			if s := stored.Subscription(s.Name); s != nil && stored.Revision == g.Revision {
 				s.MixedKeys = false
+				if s.SharesOrder() {
+					s.MixedUntil = time.Now().UTC()
+				}
 			}
 			return nil
 		})

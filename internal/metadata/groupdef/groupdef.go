@@ -43,6 +43,9 @@ type Subscription struct {
 	Holds bool `json:"holds,omitempty"`
 	// MixedKeys means that unfinished rows may have the keys of another Order, or of another scope.
 	MixedKeys bool `json:"mixed_keys,omitempty"`
+	// MixedUntil is when MixedKeys has last ended in a shared order. That is at least a minute after its last row with
+	// another kind of key has finished.
+	MixedUntil time.Time `json:"mixed_until,omitzero"`
 	// Arriving lists the handlers whose earlier rows may be under another subscriber. No row with a key starts
 	// here until those have moved.
 	Arriving []string `json:"arriving,omitempty"`
