@@ -72,6 +72,9 @@ func (o *Order) requestAgain(p *queuePoll, err error) {
 		case f.what == behindSibling:
 			o.passToSiblings(p.lane.Group, f.next, *a)
 			again = false
+		case f.what == behindKey && f.first != "":
+			s.requests.put(request{key: f.first, at: now})
+			next, again = a.again(now, foreignFirst, foreignLast)
 		case f.what == notYet:
 			next.at = f.at
 			next.next = false

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/diag/condition"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -35,4 +36,27 @@ func TestRepublishedMessageReplacesItsHeldRowAfterASwitch(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSwitchedOrderWarnsOfTheHeldRowThatItWaitsFor(t *testing.T) {
+	t.Parallel()
+	inBothSwitches(t, func(s *service, broker func(*cap.Options), before, after subscribe.Option) {
+		var j journal
+		handle := j.rejectsFirst()
+		old := s.start(broker, subscribe.To("a", handle, before, subscribe.HoldOnFailure()))
+		s.deliver("k", "a 1")
+		pass(time.Second)
+		held := s.received("a")
+		s.must(old.Stop(s.Context()))
+		next := s.start(broker, subscribe.To("a", handle, after, subscribe.HoldOnFailure()))
+		s.deliver("k", "a 2")
+		pass(2 * time.Minute)
+		wantText(s, next.Health(s.Context()).Notes, string(condition.EarlierRows))
+
+		res, err := s.operator.Retry(s.Context(), operator.Received, held.ID)
+		s.must(err)
+		s.must(res.Err())
+		pass(time.Minute)
+		s.wantCalls(&j, "a 1", "a 2")
+	})
 }

@@ -43,28 +43,71 @@ func (g *Group) Barrier(ctx context.Context, head *engine.Row, readAt time.Time)
 	if head.Key == "" || rt == nil || !rt.SharesOrder() {
 		return noBarrier
 	}
-	d := g.defined()
 	key := kindInOrder{rt, head.Lease.Version(), orderkey.KindOf(head.Key)}
+	seq, older, err := g.findBarrier(ctx, head.Lease, key, head.Position.Seq, readAt)
+	if older != nil || err != nil {
+		return 0
+	}
+	return seq
+}
+
+// Blocked implements processor.KeyLane.Blocked for a shared order. It only spares the workers the rows that Barrier
+// would refuse, so it trusts the last search. Only a sequence names the key whose turn it is, because there are few.
+func (g *Group) Blocked(ctx context.Context, lease *engine.Lease, rt *attempt.Route, heads []storage.Head) (map[string]string, error) {
+	blocked := map[string]string{}
+	blockers := map[orderkey.Kind]*storage.Head{}
+	for _, h := range heads {
+		kind := orderkey.KindOf(h.Key)
+		older := blockers[kind]
+		if older == nil || !goesFirst(*older, h.Seq) {
+			var err error
+			if _, older, err = g.findBarrier(ctx, lease, kindInOrder{rt, lease.Version(), kind}, h.Seq, time.Time{}); err != nil {
+				return nil, err
+			}
+		}
+		if older == nil {
+			continue
+		}
+		blockers[kind] = older
+		blocked[h.Key] = ""
+		if kind == orderkey.FromPartition && older.DueIn <= 0 {
+			blocked[h.Key] = older.Key
+		}
+	}
+	return blocked, nil
+}
+
+// findBarrier returns either the barrier for the head with a seq, or a row for which that head must wait.
+func (g *Group) findBarrier(ctx context.Context, lease *engine.Lease, key kindInOrder, seq int64, readAt time.Time) (int64, *storage.Head, error) {
+	d := g.defined()
 	if stored, found := d.barriers.Load(key); found {
 		last, _ := stored.(barrier)
-		mayMissRows := last.seq == noBarrier && d.mixesKeys(rt.Name) && !readAt.Before(last.begun)
-		if head.Position.Seq < last.seq && !mayMissRows {
-			return last.seq
+		mayMissRows := last.seq == noBarrier && d.mixesKeys(key.rt.Name) && !readAt.Before(last.begun)
+		if seq < last.seq && !mayMissRows {
+			return last.seq, nil, nil
+		}
+		if mayMissRows { // otherwise Blocked would keep trusting it, if this search stores nothing
+			d.barriers.CompareAndDelete(key, stored)
 		}
 	}
 	next := barrier{seq: noBarrier, begun: time.Now()}
-	for other, err := range otherKinds(ctx, head.Lease, key) {
+	for other, err := range otherKinds(ctx, lease, key) {
 		if err != nil {
-			return 0
+			return 0, nil, err
 		}
-		if other.Seq < head.Position.Seq || orderkey.KindOf(other.Key) == orderkey.Moved {
-			g.warnOfBarrier(ctx, rt, head, other)
-			return 0
+		if goesFirst(other, seq) {
+			g.warnOfBarrier(ctx, key.rt, other)
+			return 0, &other, nil
 		}
 		next.seq = min(next.seq, other.Seq)
 	}
 	d.barriers.Store(key, next)
-	return next.seq
+	return next.seq, nil, nil
+}
+
+// goesFirst reports whether the row with a seq must wait for a head of another kind.
+func goesFirst(other storage.Head, seq int64) bool {
+	return other.Seq < seq || orderkey.KindOf(other.Key) == orderkey.Moved
 }
 
 // mixesKeys reports whether a subscription can still get rows with keys of different kinds.
@@ -73,9 +116,22 @@ func (d *definition) mixesKeys(subscriber string) bool {
 	return s != nil && s.MixedKeys
 }
 
+// standstill is the time in which searches have kept finding an older row that is not due.
+type standstill struct{ first, last time.Time }
+
 // warnOfBarrier stays silent about an older row that only waits for its turn.
-func (g *Group) warnOfBarrier(ctx context.Context, rt *attempt.Route, waiting *engine.Row, older storage.Head) {
-	if waiting.Age > time.Minute && older.DueIn > 2*unservedWait {
+func (g *Group) warnOfBarrier(ctx context.Context, rt *attempt.Route, older storage.Head) {
+	if older.DueIn <= 2*unservedWait {
+		return
+	}
+	stored, _ := g.standstills.Load(rt)
+	s, _ := stored.(standstill)
+	if time.Since(s.last) > time.Minute {
+		s.first = time.Now()
+	}
+	s.last = time.Now()
+	g.standstills.Store(rt, s)
+	if time.Since(s.first) > time.Minute {
 		detail := condition.Subscription(rt.Name, g.name) + " has some with other keys; retry or give up those that fail"
 		g.ro.cfg.Conditions.Warn(ctx, condition.EarlierRows, rt.LogKey(), detail)
 	}
