@@ -45,8 +45,8 @@ func (r *receiver) more(ctx context.Context) bool {
 		}
 		r.queued = append(r.queued, d)
 		r.mu.Unlock()
-		r.signal()
 		r.weigh(d)
+		r.signal()
 		return true
 	case <-r.gone:
 		return false

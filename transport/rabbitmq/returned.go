@@ -100,7 +100,7 @@ func (r *receiver) expectsReturned(atMost int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := len(r.queued)
-	return !r.over && n < atMost && (n == 0 || returns(r.queued[n-1]) > 0)
+	return !r.over && r.postponedWindow == 0 && n < atMost && (n == 0 || returns(r.queued[n-1]) > 0)
 }
 
 // missedSorting reports whether a returned message has come after later ones, because the window was too small for all.

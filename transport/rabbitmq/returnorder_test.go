@@ -330,3 +330,45 @@ func takeAndReturn(t *testing.T, queue string, n int) {
 		return err
 	})
 }
+
+// A receiver has stopped before it stored anything, so the backlog that it had fetched counts as returned too.
+func TestElectedReceiverKeepsItsSortedMessagesBeforeAReturnedBacklog(t *testing.T) {
+	t.Parallel()
+	const unsorted, backlog, size = 20, 60, 1000
+	tr := open(t, rabbitmq.Config{RefreshInterval: time.Second, WindowBytes: unsorted * size / 2})
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 100}
+	must(t, tr.Declare(t.Context(), src))
+	for seq := unsorted; seq > 0; seq-- {
+		sendSized(t, tr, seq, size)
+	}
+	for i := range backlog {
+		sendSized(t, tr, unsorted+1+i, size)
+	}
+	takeAndReturn(t, src.Group, unsorted+backlog)
+
+	src.Ordered = true
+	src.Elect = func(ctx context.Context, _ string, receive func(context.Context) error) error { return receive(ctx) }
+	ctx, stop := context.WithTimeout(t.Context(), wait)
+	defer stop()
+	var got []int
+	store := func(_ context.Context, batch []transport.Delivery) {
+		for _, d := range batch {
+			seq, err := strconv.Atoi(string(d.Message().Body))
+			must(t, err)
+			if !slices.Contains(got, seq) { // as an inbox does
+				got = append(got, seq)
+			}
+			must(t, d.Ack())
+		}
+		if len(got) == unsorted+backlog {
+			stop()
+		}
+	}
+	wantError(t, tr.Receive(ctx, src, store), transport.ErrUnavailable, "resized")
+	for ctx.Err() == nil {
+		_ = tr.Receive(ctx, src, store) // the result shows a failure
+	}
+	if len(got) != unsorted+backlog || !slices.IsSorted(got) {
+		t.Errorf("got %v, want %d messages in order", got, unsorted+backlog)
+	}
+}

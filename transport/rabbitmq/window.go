@@ -101,7 +101,7 @@ func (r *receiver) weigh(d amqp091.Delivery) {
 	}
 	next := r.weights.fitting(r.t.cfg.WindowBytes, r.maxWindow)
 	shrinks := sum > r.t.cfg.WindowBytes && next < r.src.Window
-	if shrinks && !r.returned && r.holdsReturned() { // all returned messages have come, so only the backlog is too much
+	if shrinks && r.holdsReturned() { // a smaller window could sort fewer of them
 		r.postponedWindow = next
 		shrinks = false
 	}
