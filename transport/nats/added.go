@@ -83,18 +83,18 @@ func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
 	return true
 }
 
-// markHandled makes later passes skip the acknowledged messages of the group's patterns, except those that were just
-// added. The stream must have been read after the group's position.
-func (s *groupState) markHandled(stream *jetstream.StreamInfo) {
+// markHandled makes later passes skip the acknowledged messages of a state's patterns, except those that were just
+// added. The stream must have been read after the state's position.
+func (p *pass) markHandled(s *groupState, stream *jetstream.StreamInfo) {
 	acked := map[string]uint64{}
-	maps.Copy(acked, s.Pass.Acked)
+	maps.Copy(acked, p.Acked)
 	for _, pattern := range s.Patterns {
 		if !slices.Contains(s.Added, pattern) {
 			acked[pattern] = max(acked[pattern], s.Acked)
 		}
 	}
-	s.Pass.Acked = acked
-	s.Pass.Until = max(0, stream.State.LastTime.UnixNano())
+	p.Acked = acked
+	p.Until = max(0, stream.State.LastTime.UnixNano())
 }
 
 // markUnknownUnbound covers a state whose Unbind has not recorded its patterns, as in 0.13.0. Any stored message
@@ -140,7 +140,7 @@ func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *je
 		}
 	}
 	if missed {
-		state.markHandled(stream.CachedInfo())
+		state.Pass.markHandled(state, stream.CachedInfo())
 		state.Pass.Number++
 		state.Acked = min(state.Acked, start)
 		state.Checked = min(state.Checked, start)
@@ -176,13 +176,17 @@ func (g *group) recheckOmitted(ctx context.Context, written []string) error {
 
 // noteUnread makes the group look for missed messages of the patterns that its consumer has no filter for.
 // The instance whose late update has removed such a filter may have stopped before recheckOmitted.
-func (g *group) noteUnread(state *groupState, consumer *jetstream.ConsumerInfo) {
+// The previous checkpoint has made the same check, so nothing is missed up to its position.
+func (g *group) noteUnread(state, previous *groupState, consumer *jetstream.ConsumerInfo, stream *jetstream.StreamInfo) {
 	filters := filtersOf(consumer)
 	if !g.goesBack() || slices.Equal(filters, limitFilters(g.filters(state.Patterns...))) {
 		return
 	}
 	unread := slices.DeleteFunc(slices.Clone(state.Patterns), func(pattern string) bool { return len(uncovered(filters, g.filters(pattern))) == 0 })
-	state.Added = broker.Union(state.Added, unread)
+	if len(unread) > 0 {
+		state.Pass.markHandled(previous, stream)
+		state.Added = broker.Union(state.Added, unread)
+	}
 }
 
 // goesBack reports whether this package has created the stream.

@@ -52,14 +52,14 @@ func (t *Transport) unbind(ctx context.Context, js jetstream.JetStream, src tran
 		if len(state.Patterns) == 0 {
 			return setupError{ErrNoGroup}
 		}
-		if _, err := g.advance(ctx, state, 0); err != nil {
+		if _, err := g.advance(ctx, state, nil, 0); err != nil {
 			return err
 		}
 		info, err := stream.Info(ctx)
 		if err != nil {
 			return err
 		}
-		state.markHandled(info) // in case a topic is added again
+		state.Pass.markHandled(state, info) // in case a topic is added again
 		state.Patterns = slices.DeleteFunc(state.Patterns, isRemoved)
 		state.Added = slices.DeleteFunc(state.Added, isRemoved)
 		if len(state.Patterns) == 0 { // a consumer without a filter gets every subject
