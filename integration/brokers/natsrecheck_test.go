@@ -1,11 +1,15 @@
 package brokers
 
 import (
+	"errors"
 	"testing"
+	"time"
 
+	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 )
 
 // setFilters edits the consumer of the only group, as an operator can.
@@ -33,4 +37,35 @@ func TestNATSRemovedFilterRepeatsNoHandledMessage(t *testing.T) {
 	g.movePast(js)
 	g.start("a", "b")
 	g.want("b1", "b2", "b3", "meanwhile")
+}
+
+// The consumer has passed the added topic's first message, and gives the second to an old instance.
+func TestNATSAddedTopicKeepsItsOrderBesideAnOldInstance(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"before the next pass is saved", "before the consumer is replaced"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg, js := natsConfig(t)
+			cfg.RefreshInterval = time.Hour
+			g := newNATSGroup(t, cfg, true)
+			declare(t, g.sender, "g", "a")
+			g.start("a")
+			testwait.Eventually(t, "the old instance pulls", func() bool { return natsConsumerInfo(t, js).NumWaiting > 0 })
+			slow := g.declareSlowly("b")
+			send(t, g.sender, "b", "first")
+			consumer, err := js.Consumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)
+			harness.Must(t, err)
+			if _, err := consumer.Next(jetstream.FetchMaxWait(refresh)); !errors.Is(err, natsgo.ErrTimeout) {
+				t.Fatalf("the pull returned %v", err)
+			}
+			if name == "before the consumer is replaced" {
+				g.sender.Audit(t.Context()) // makes a checkpoint of each declared group
+			}
+			slow.write()
+			send(t, g.sender, "b", "second")
+			g.seen.WaitFor(t, []string{"second"})
+			slow.finish()
+			g.want("first", "second")
+		})
+	}
 }

@@ -73,6 +73,28 @@ func (r *reader) receiver(src transport.Source) (_ broker.Receiver[*natsgo.Msg],
 	}, err
 }
 
+var errOutdated = errors.New("the group goes back for the stored messages of an added topic")
+
+// patterns reads the patterns of all instances of the group. It fails unless the receiver is in the group's
+// current pass, because a message of another instance's topic could overtake those that the group goes back for.
+func (r *reader) patterns(ctx context.Context) ([]string, error) {
+	consumer, err := r.js.Consumer(ctx, r.cfg.Stream, r.durable)
+	if err != nil {
+		return nil, err
+	}
+	state, _, err := load[groupState](ctx, r.bucket, keyGroup+r.durable)
+	if err == nil && len(state.Added) > 0 { // a pass may be due
+		err = r.checkpoint(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if r.isOutdated(state, r.consumer.Config) {
+		return nil, errOutdated
+	}
+	return r.allPatterns(state, consumer.CachedInfo().Config), nil
+}
+
 func (r *reader) handledBefore(msg *natsgo.Msg) bool {
 	state := r.latest.Load()
 	return state.Handover.handled(msg) || state.Pass.handled(msg, r.topicOf)
