@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport/nats"
 )
 
 // setFilters edits the consumer of the only group, as an operator can.
@@ -67,5 +68,23 @@ func TestNATSAddedTopicKeepsItsOrderBesideAnOldInstance(t *testing.T) {
 			slow.finish()
 			g.want("first", "second")
 		})
+	}
+}
+
+// The instance that adds the topic stops before its second look, and the server is full before the next one.
+func TestNATSAddedTopicBeginsOnePassOnAFullServer(t *testing.T) {
+	t.Parallel()
+	url := configureNATS(t, "jetstream { max_file_store: 100000 }").ClientURL()
+	g := newNATSGroup(t, nats.Config{URL: url, AllowLoss: true, RefreshInterval: refresh, AckWait: 2 * time.Second}, true)
+	declare(t, g.sender, "g", "a")
+	slow := g.declareSlowly("b")
+	slow.write()
+	slow.abort()
+	send(t, g.sender, "b", "stored")
+	fillNATS(t, natsClient(t, url))
+	for range 2 {
+		stop := g.start("a", "b")
+		g.want("stored")
+		stop()
 	}
 }

@@ -77,6 +77,7 @@ func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
 	}
 	if its.Number > s.Pass.Number { // a full server has not saved it
 		s.Pass = its
+		s.Added = nil // that pass has gone back for them
 		s.Acked = max(c.Config.OptStartSeq, 1) - 1
 	}
 	s.Acked = max(s.Acked, ackedThrough(c))
