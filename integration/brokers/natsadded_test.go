@@ -191,7 +191,7 @@ func TestNATSAddedTopicGetsAMessageThatIsSentMeanwhile(t *testing.T) {
 	close(proceed)
 	harness.Must(t, testwait.Receive(t, "the topic is declared", declared))
 	g.start("a", "b")
-	g.want("meanwhile")
+	g.want("meanwhile", "passes it") // the new pass starts at the position that the instance has read
 }
 
 // The Unbind of 0.13.0 did not record how far the topic had been handled.

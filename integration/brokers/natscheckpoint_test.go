@@ -49,7 +49,7 @@ func TestNATSCheckpointEndsWhileAnotherInstanceKeepsSaving(t *testing.T) {
 		pastEnd           bool // the other instance saves a position that the stream does not have
 	}{
 		"the position is left to the other instance": {[]string{"a"}, math.MaxInt, 1, false},
-		"a new topic is written until it is saved":   {[]string{"a", "b"}, 3, 5, false}, // the last ends the search for its messages
+		"a new topic is written until it is saved":   {[]string{"a", "b"}, 3, 4, false},
 		"a reset of the position is written":         {[]string{"a"}, 1, 2, true},
 	} {
 		t.Run(name, func(t *testing.T) {

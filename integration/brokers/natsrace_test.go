@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -17,12 +19,19 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 )
 
-// updateGate calls before ahead of the first write of a consumer, and after ahead of the request that follows it.
+// The requests that change a group's consumer.
+const (
+	consumerWrite    = "CONSUMER.CREATE.gocap." // also an update
+	consumerDeletion = "CONSUMER.DELETE.gocap."
+)
+
+// updateGate calls before ahead of the first request of a kind, and after ahead of the request that follows it.
 type updateGate struct {
 	net.Conn
 
+	request       string
 	before, after func()
-	requests      atomic.Int32 // from that write on
+	requests      atomic.Int32 // from that one on
 }
 
 func (g *updateGate) Dial(kind, addr string) (_ net.Conn, err error) {
@@ -32,7 +41,7 @@ func (g *updateGate) Dial(kind, addr string) (_ net.Conn, err error) {
 
 func (g *updateGate) Write(p []byte) (int, error) {
 	follows := g.requests.Load() > 0 && bytes.Contains(p, []byte("$JS.API."))
-	if follows || bytes.Contains(p, []byte("CONSUMER.CREATE.gocap.")) {
+	if follows || bytes.Contains(p, []byte(g.request)) {
 		switch g.requests.Add(1) {
 		case 1:
 			g.before()
@@ -43,7 +52,7 @@ func (g *updateGate) Write(p []byte) (int, error) {
 	return g.Conn.Write(p)
 }
 
-// slowDeclare is an instance that stops before its first write of the consumer, and again before its next request.
+// slowDeclare is an instance that stops before a change of the consumer, and again before its next request.
 type slowDeclare struct {
 	t        *testing.T
 	waiting  chan struct{}
@@ -52,8 +61,8 @@ type slowDeclare struct {
 	cancel   context.CancelFunc
 }
 
-// declareSlowly returns when the instance is about to write its filters.
-func (g *natsGroup) declareSlowly(topic string) *slowDeclare {
+// declareSlowly returns when the instance is about to make a request.
+func (g *natsGroup) declareSlowly(cfg nats.Config, request, topic string) *slowDeclare {
 	t := g.t
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -65,18 +74,17 @@ func (g *natsGroup) declareSlowly(topic string) *slowDeclare {
 		case <-ctx.Done():
 		}
 	}
-	cfg := g.cfg
-	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(&updateGate{before: wait, after: wait})}
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(&updateGate{request: request, before: wait, after: wait})}
 	slow := closing(t, nats.New(cfg))
 	go func() { s.declared <- slow.Declare(ctx, transport.Source{Group: "g.v1", Topics: []string{topic}}) }()
-	testwait.Receive(t, "the slow instance writes its filters", s.waiting)
+	testwait.Receive(t, "the slow instance changes the consumer", s.waiting)
 	return s
 }
 
 func (s *slowDeclare) write() {
 	s.t.Helper()
 	s.proceed <- struct{}{}
-	testwait.Receive(s.t, "the server has its filters", s.waiting)
+	testwait.Receive(s.t, "the server has answered", s.waiting)
 }
 
 func (s *slowDeclare) finish() {
@@ -91,28 +99,27 @@ func (s *slowDeclare) abort() {
 	_ = testwait.Receive(s.t, "the instance has stopped", s.declared) // it was cancelled
 }
 
-// removeFilterLate lets a slow instance that adds the topic b remove the filter of c, which another one has just added.
-// Consumers have no conditional update. It then sends a message of c.
-func (g *natsGroup) removeFilterLate() *slowDeclare {
-	t := g.t
-	t.Helper()
-	declare(t, g.sender, "g", "a")
-	slow := g.declareSlowly("b")
-	declare(t, g.sender, "g", "c")
-	slow.write()
-	send(t, g.sender, "c", "meanwhile")
-	return slow
-}
-
-func TestNATSAddedTopicOutlastsALateUpdateOfTheConsumer(t *testing.T) {
+// Two slow instances set their AckWait. One has read the consumer before the topic was added, and one after that.
+// If both updates succeeded, the consumer would go past the message, and nothing would show it.
+func TestNATSAddedTopicOutlastsLateUpdatesOfTheConsumer(t *testing.T) {
 	t.Parallel()
 	cfg, js := natsConfig(t)
 	g := newNATSGroup(t, cfg, false)
-	slow := g.removeFilterLate()
-	g.movePast(js)
-	slow.finish()
+	declare(t, g.sender, "g", "a")
+	cfg.AckWait = time.Hour
+	outdated := g.declareSlowly(cfg, consumerWrite, "a")
+	declare(t, g.sender, "g", "c")
+	current := g.declareSlowly(cfg, consumerWrite, "a")
+	outdated.write()
+	outdated.abort()
+	if filters := natsConsumerInfo(t, js).Config.FilterSubjects; !slices.Contains(filters, "gocap.c") {
+		t.Errorf("a late update has left the filters %q", filters)
+	}
+	send(t, g.sender, "c", "meanwhile")
+	current.write()
+	current.finish()
 
-	g.start("a", "b", "c")
+	g.start("a", "c")
 	g.want("meanwhile")
 }
 
@@ -123,7 +130,7 @@ func TestNATSAddedTopicGetsAMessageThatAnIdleConsumerHasPassed(t *testing.T) {
 	g := newNATSGroup(t, cfg, false)
 	declare(t, g.sender, "g", "a")
 	g.movePast(js) // before its first delivery, a consumer reports its true position
-	slow := g.declareSlowly("b")
+	slow := g.declareSlowly(cfg, consumerDeletion, "b")
 	send(t, g.sender, "b", "meanwhile")
 	consumer, err := js.Consumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)
 	harness.Must(t, err)
@@ -139,21 +146,29 @@ func TestNATSAddedTopicGetsAMessageThatAnIdleConsumerHasPassed(t *testing.T) {
 	g.seen.Exactly(t, []string{"meanwhile", "later"})
 }
 
-// The slow instance does not look again, or only after another one has recorded what the group has handled.
-func TestNATSAddedTopicOutlastsALateUpdateThatOthersFind(t *testing.T) {
+// The slow instance adds the topic b, and creates a consumer without the topic c, which another one has added meanwhile.
+func TestNATSAddedTopicOutlastsALateCreationOfTheConsumer(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"the slow instance stops", "another topic is added"} {
+	for _, name := range []string{"the slow instance goes on", "the slow instance stops", "another topic is added"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg, js := natsConfig(t)
 			g := newNATSGroup(t, cfg, false)
-			slow := g.removeFilterLate()
+			declare(t, g.sender, "g", "a")
+			slow := g.declareSlowly(cfg, consumerWrite, "b")
+			declare(t, g.sender, "g", "c")
+			harness.Must(t, js.DeleteConsumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)) // as an ordered receiver does
+			slow.write()
+			send(t, g.sender, "c", "meanwhile")
 			send(t, g.sender, "d", "stored")
 			g.movePast(js)
-			if name == "the slow instance stops" {
+			switch name {
+			case "the slow instance goes on":
+				slow.finish()
+			case "the slow instance stops":
 				slow.abort()
 				declare(t, g.sender, "g", "c")
-			} else {
+			default:
 				declare(t, g.sender, "g", "d")
 				slow.finish()
 			}
@@ -161,7 +176,7 @@ func TestNATSAddedTopicOutlastsALateUpdateThatOthersFind(t *testing.T) {
 			send(t, g.sender, "c", "later")
 			g.start("a", "b", "c", "d")
 			g.seen.WaitFor(t, []string{"later"})
-			g.seen.Exactly(t, []string{"meanwhile", "stored", "later"})
+			g.seen.Exactly(t, []string{"meanwhile", "stored", "passes it", "later"}) // an outdated consumer's position does not count
 		})
 	}
 }

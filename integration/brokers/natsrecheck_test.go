@@ -1,7 +1,8 @@
 package brokers
 
 import (
-	"errors"
+	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/nats"
 )
 
@@ -40,44 +42,93 @@ func TestNATSRemovedFilterRepeatsNoHandledMessage(t *testing.T) {
 	g.want("b1", "b2", "b3", "meanwhile")
 }
 
-// The consumer has passed the added topic's first message, and gives the second to an old instance.
+// The old instance has skipped the added topic's first message, and its filter also lets the second through.
 func TestNATSAddedTopicKeepsItsOrderBesideAnOldInstance(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"before the next pass is saved", "before the consumer is replaced"} {
+	cfg, _ := natsConfig(t)
+	cfg.RefreshInterval = time.Hour
+	g := newNATSGroup(t, cfg, true)
+	g.start("order.#.placed")
+	send(t, g.sender, "order.paid", "first")
+	send(t, g.sender, "order.placed", "placed")
+	g.want("placed")
+	slow := g.declareSlowly(cfg, consumerDeletion, "order.paid")
+	defer slow.abort()
+	send(t, g.sender, "order.paid", "second")
+	g.want("placed", "first", "second")
+}
+
+func TestNATSReceiverContinuesWhenAnotherInstanceAddsATopic(t *testing.T) {
+	t.Parallel()
+	for name, ordered := range map[string]bool{"ordered": true, "unordered": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg, js := natsConfig(t)
-			cfg.RefreshInterval = time.Hour
-			g := newNATSGroup(t, cfg, true)
-			declare(t, g.sender, "g", "a")
-			g.start("a")
-			testwait.Eventually(t, "the old instance pulls", func() bool { return natsConsumerInfo(t, js).NumWaiting > 0 })
-			slow := g.declareSlowly("b")
-			send(t, g.sender, "b", "first")
-			consumer, err := js.Consumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)
-			harness.Must(t, err)
-			if _, err := consumer.Next(jetstream.FetchMaxWait(refresh)); !errors.Is(err, natsgo.ErrTimeout) {
-				t.Fatalf("the pull returned %v", err)
-			}
-			if name == "before the consumer is replaced" {
-				g.sender.Audit(t.Context()) // makes a checkpoint of each declared group
-			}
-			slow.write()
-			send(t, g.sender, "b", "second")
-			g.seen.WaitFor(t, []string{"second"})
-			slow.finish()
-			g.want("first", "second")
+			cfg, _ := natsConfig(t)
+			g := newNATSGroup(t, cfg, ordered)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			received := make(chan error, 1)
+			go func() {
+				received <- g.sender.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{"a"}, Ordered: ordered, Window: 5}, g.record)
+			}()
+			send(t, g.sender, "a", "before")
+			g.want("before")
+			declare(t, closing(t, nats.New(cfg)), "g", "b")
+			send(t, g.sender, "b", "after")
+			g.want("before", "after")
+			cancel()
+			harness.Must(t, testwait.Receive(t, "the receiver stops", received))
 		})
 	}
 }
 
-// The instance that adds the topic stops before its second look, and the server is full before the next one.
+// The consumer reports the position of its last delivery, although it has gone past all later messages.
+func TestNATSTopicOfAQuietGroupRepeatsNothingOnAStreamOfOthers(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}})
+	harness.Must(t, err)
+	g := newNATSGroup(t, cfg, true)
+	stop := g.start("a")
+	send(t, g.sender, "a", "last")
+	g.want("last")
+	send(t, g.sender, "b", "handled elsewhere")
+	stop()
+	send(t, g.sender, "b", "during the stop")
+	g.start("a", "b")
+	g.want("last", "during the stop")
+}
+
+// On this server, an acknowledgement of the running instance would move the new consumer past the stored message.
+func TestNATSRemovedFilterWaitsForAStopOnAServerThatSkips(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(versionDialer("2.10.22"))}
+	g := newNATSGroup(t, cfg, false)
+	declare(t, g.sender, "g", "a", "b")
+	setFilters(t, js, "gocap.a")
+	send(t, g.sender, "b", "meanwhile")
+	send(t, g.sender, "a", "held")
+	consumer, err := js.Consumer(t.Context(), "gocap", natsConsumerInfo(t, js).Name)
+	harness.Must(t, err)
+	held, err := consumer.Next(jetstream.FetchMaxWait(testwait.Timeout))
+	harness.Must(t, err)
+	err = g.sender.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"a", "b"}})
+	if err == nil || !strings.Contains(err.Error(), "2.10.26") {
+		t.Errorf("Declare returned %v", err)
+	}
+	harness.Must(t, held.DoubleAck(t.Context()))
+	g.start("a", "b")
+	g.want("meanwhile")
+}
+
+// The instance that adds the topic stops before it has a new consumer, and the server is full before the next one.
 func TestNATSAddedTopicBeginsOnePassOnAFullServer(t *testing.T) {
 	t.Parallel()
 	url := configureNATS(t, "jetstream { max_file_store: 100000 }").ClientURL()
 	g := newNATSGroup(t, nats.Config{URL: url, AllowLoss: true, RefreshInterval: refresh, AckWait: 2 * time.Second}, true)
 	declare(t, g.sender, "g", "a")
-	slow := g.declareSlowly("b")
+	slow := g.declareSlowly(g.cfg, consumerDeletion, "b")
 	slow.write()
 	slow.abort()
 	send(t, g.sender, "b", "stored")

@@ -3,7 +3,6 @@ package nats
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,9 +16,9 @@ import (
 )
 
 // A consumer has one position for all its subjects, so it has gone past the stored messages of a topic that is
-// added later. The group then begins a new pass: it replaces its consumer with one that starts at the first of
-// those messages, and skips what it has acknowledged before. If there are none, the consumer stays, so that running
-// receivers keep their messages. It can still go past one until its filters have changed, so the group looks again then.
+// added later. It also has no conditional update, so of two instances that add a filter, one can remove the other's.
+// Therefore no consumer ever gains a filter. The group begins a new pass instead: it saves where that starts, replaces
+// its consumer, and skips what it has acknowledged before.
 
 // pass is one reading of the stream by a group.
 type pass struct {
@@ -47,6 +46,13 @@ func (p pass) metadata(saved pass) map[string]string {
 	}
 	encoded, _ := json.Marshal(p) // it has only strings and numbers
 	return map[string]string{metadataPass: string(encoded)}
+}
+
+// maxWaiting returns the limit of open pulls for the pass's consumer, which is the server's default in the first pass.
+// The server refuses to change it, so an update that was meant for the consumer of another pass fails.
+func (p pass) maxWaiting() int {
+	const serverDefault = 512
+	return serverDefault + p.Number%serverDefault
 }
 
 // handled reports whether an earlier pass has acknowledged a message.
@@ -77,117 +83,85 @@ func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
 	}
 	if its.Number > s.Pass.Number { // a full server has not saved it
 		s.Pass = its
-		s.Added = nil // that pass has gone back for them
 		s.Acked = max(c.Config.OptStartSeq, 1) - 1
 	}
 	s.Acked = max(s.Acked, ackedThrough(c))
 	return true
 }
 
-// markHandled makes later passes skip the acknowledged messages of a state's patterns, except those that were just
-// added. The stream must have been read after the state's position.
-func (p *pass) markHandled(s *groupState, stream *jetstream.StreamInfo) {
+// markHandled makes later passes skip the messages of some patterns up to a sequence. The stream must have been
+// read after that sequence was.
+func (p *pass) markHandled(patterns []string, through uint64, log jetstream.StreamState) {
 	acked := map[string]uint64{}
 	maps.Copy(acked, p.Acked)
-	for _, pattern := range s.Patterns {
-		if !slices.Contains(s.Added, pattern) {
-			acked[pattern] = max(acked[pattern], s.Acked)
-		}
+	for _, pattern := range patterns {
+		acked[pattern] = max(acked[pattern], through)
 	}
 	p.Acked = acked
-	p.Until = max(0, stream.State.LastTime.UnixNano())
+	p.Until = max(0, log.LastTime.UnixNano())
 }
 
 // markUnknownUnbound covers a state whose Unbind has not recorded its patterns, as in 0.13.0. Any stored message
 // may then have been handled, too long ago for an inbox to know it.
 func (s *groupState) markUnknownUnbound(log jetstream.StreamState) {
 	if s.Unbound != "" && len(s.Pass.Acked) == 0 {
-		s.Pass.Acked = map[string]uint64{"#": s.Acked}
-		s.Pass.Until = max(0, log.LastTime.UnixNano())
+		s.Pass.markHandled([]string{"#"}, s.Acked, log)
 	}
 }
 
-// addPatterns adds patterns to a state that is up to date, and begins a new pass if the group has missed messages
-// of them. consumer is nil if the current pass has none. On a stream of others, the old messages of a topic may
-// have been handled elsewhere, so the group keeps its position.
-func (g *group) addPatterns(ctx context.Context, state *groupState, consumer *jetstream.ConsumerInfo, patterns []string) error {
-	fresh := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
-		_, known := slices.BinarySearch(state.Patterns, pattern)
-		return known
-	})
-	if len(state.Patterns) > 0 && g.goesBack() {
-		state.Added = broker.Union(state.Added, fresh)
+// addPatterns adds patterns to a state that is up to date. It begins a new pass if one is new to an existing group, or
+// if the consumer lacks a filter, as after an operator's edit. previous is the state of the last checkpoint, which has
+// made the same check. consumer is nil if the current pass has none.
+func (g *group) addPatterns(ctx context.Context, state, previous *groupState, consumer *jetstream.ConsumerInfo, patterns []string) error {
+	var missed []string
+	if len(state.Patterns) > 0 {
+		missed = without(patterns, state.Patterns)
 	}
-	state.Patterns = broker.Union(state.Patterns, fresh)
-	if len(state.Added) == 0 {
+	state.Patterns = broker.Union(state.Patterns, patterns)
+	if consumer != nil {
+		missed = broker.Union(missed, g.unread(filtersOf(consumer), state.Patterns))
+	}
+	if len(missed) == 0 {
 		return nil
+	}
+	if err := g.checkReplaceable(consumer); err != nil {
+		return err
 	}
 	stream, err := g.ensureStream(ctx, g.js)
 	if err != nil {
 		return err
 	}
 	log := stream.CachedInfo().State
-	start, err := g.sequenceBeforeFirst(ctx, log, state.Added)
-	if err != nil {
-		return err
-	}
-	// Until the patterns are saved and the consumer has their filters, it may go past any message.
-	reads := len(fresh) == 0 && consumer != nil && len(uncovered(filtersOf(consumer), g.filters(state.Added...))) == 0
-	// Its reported position proves nothing, because that leaves out what an idle pull has passed.
-	missed := start < log.LastSeq
-	if missed && len(fresh) > 0 {
-		if err := g.checkReplaceable(consumer); err != nil {
+	state.Pass.markHandled(previous.Patterns, previous.Acked, log)
+	state.Pass.markHandled(without(state.Patterns, missed), state.Acked, log)
+	start := max(previous.Checked, max(log.FirstSeq, 1)-1)
+	if g.goesBack() {
+		if start, err = g.sequenceBeforeFirst(ctx, log, missed); err != nil {
 			return err
 		}
+	} else { // on a stream of others, the old messages of a topic may have been handled elsewhere
+		state.Pass.markHandled(without(missed, previous.Patterns), max(start, state.Acked), log)
 	}
-	if missed {
-		state.Pass.markHandled(state, stream.CachedInfo())
-		state.Pass.Number++
-		state.Acked = min(state.Acked, start)
-		state.Checked = min(state.Checked, start)
-	}
-	if missed || reads {
-		state.Added = nil
-	}
+	state.Pass.Number++
+	state.Acked = min(state.Acked, start)
+	state.Checked = min(state.Checked, start)
 	return nil
 }
 
-// recheckOmitted follows a write of the consumer's filters. That may have removed those of a pattern which another
-// instance has added meanwhile, so the group looks again for missed messages of such patterns.
-func (g *group) recheckOmitted(ctx context.Context, written []string) error {
-	if !g.goesBack() {
-		return nil
-	}
-	err := update(ctx, g.bucket, keyGroup+g.durable, func(state *groupState) error {
-		omitted := slices.DeleteFunc(slices.Clone(state.Patterns), func(pattern string) bool { return slices.Contains(written, pattern) })
-		if len(omitted) == 0 {
-			return errAlreadySaved
-		}
-		state.Added = broker.Union(state.Added, omitted)
-		return nil
+// without returns the patterns that are not among the sorted others.
+func without(patterns, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+		_, found := slices.BinarySearch(others, pattern)
+		return found
 	})
-	if isFull(err) || errors.Is(err, errAlreadySaved) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return g.checkpoint(ctx)
 }
 
-// noteUnread makes the group look for missed messages of the patterns that its consumer has no filter for.
-// The instance whose late update has removed such a filter may have stopped before recheckOmitted.
-// The previous checkpoint has made the same check, so nothing is missed up to its position.
-func (g *group) noteUnread(state, previous *groupState, consumer *jetstream.ConsumerInfo, stream *jetstream.StreamInfo) {
-	filters := filtersOf(consumer)
-	if !g.goesBack() || slices.Equal(filters, limitFilters(g.filters(state.Patterns...))) {
-		return
+// unread returns the patterns for which a consumer's sorted filters do not suffice.
+func (g *group) unread(filters, patterns []string) []string {
+	if slices.Equal(filters, limitFilters(g.filters(patterns...))) {
+		return nil
 	}
-	unread := slices.DeleteFunc(slices.Clone(state.Patterns), func(pattern string) bool { return len(uncovered(filters, g.filters(pattern))) == 0 })
-	if len(unread) > 0 {
-		state.Pass.markHandled(previous, stream)
-		state.Added = broker.Union(state.Added, unread)
-	}
+	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool { return len(uncovered(filters, g.filters(pattern))) == 0 })
 }
 
 // goesBack reports whether this package has created the stream.
@@ -202,7 +176,7 @@ func (g *group) checkReplaceable(consumer *jetstream.ConsumerInfo) error {
 	if patch < 17 || patch > 25 || consumer == nil || consumer.NumAckPending == 0 && consumer.NumWaiting == 0 {
 		return nil
 	}
-	return setupError{fmt.Errorf("group %s must go back for the stored messages of an added topic, and server %s would then skip messages "+
+	return setupError{fmt.Errorf("group %s must replace its consumer to read another topic, and server %s would then skip messages "+
 		"while the group is running; upgrade the server to 2.10.26 or newer, or first let the group catch up and stop all its instances", g.name, version)}
 }
 

@@ -24,18 +24,15 @@ func (g *group) isOutdated(saved groupState, consumer jetstream.ConsumerConfig) 
 	return passOf(consumer).Number < current.Number
 }
 
-// errRivalPass makes an instance read the group's state again.
-var errRivalPass = errors.New("another instance has replaced the consumer for other topics")
+// errNeedsPass asks for another checkpoint, which begins a pass.
+var errNeedsPass = errors.New("the consumer does not read all topics of the group")
 
 // isRival reports whether another instance has created a consumer without knowing of this one's pass, which a full
 // server has not saved. That consumer may start after the stored messages of the topics that it lacks.
 func (g *group) isRival(saved groupState, consumer jetstream.ConsumerConfig) bool {
 	latest := g.latest.Load()
-	if latest.Pass.Number <= saved.Pass.Number || g.isOutdated(saved, consumer) {
-		return false
-	}
-	known := slices.Concat(saved.Patterns, unsavedPatterns(consumer), latest.Added)
-	return slices.ContainsFunc(g.remembered(latest, &saved), func(pattern string) bool { return !slices.Contains(known, pattern) })
+	known := broker.Union(saved.Patterns, unsavedPatterns(consumer))
+	return latest.Pass.Number > saved.Pass.Number && len(without(g.remembered(latest, &saved), known)) > 0
 }
 
 // covers reports whether a consumer has the group's pass and filters, and other instances can read all patterns.
@@ -73,9 +70,8 @@ func (g *group) lookUp(ctx context.Context) (jetstream.Consumer, error) {
 	}
 }
 
-// ensureConsumer makes the consumer agree with the group's state. Consumers have no
-// conditional update, so it reads both again after every write. It creates a consumer only after
-// that has been missing for delay.
+// ensureConsumer makes the consumer agree with the group's state, and reads both again after every write. An update
+// only removes filters, or changes the settings. It creates a consumer only after that has been missing for delay.
 func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetstream.ConsumerInfo, error) {
 	const maxFailures = 3 // a write fails if another instance has just created or deleted the consumer
 	var missingSince time.Time
@@ -92,7 +88,7 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		}
 		current, acked := g.position(state)
 		cfg := jetstream.ConsumerConfig{
-			Durable: g.durable, Description: g.name, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
+			Durable: g.durable, Description: g.name, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1, MaxWaiting: current.maxWaiting(),
 			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: acked + 1, Metadata: current.metadata(state.Pass),
 		}
 		if exists {
@@ -119,13 +115,13 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		if exists {
 			cfg = consumer.CachedInfo().Config
 		}
-		if exists && g.isRival(state, cfg) {
-			return nil, errRivalPass
+		patterns := g.allPatterns(state, cfg)
+		if exists && (g.isRival(state, cfg) || len(g.unread(filtersOf(consumer.CachedInfo()), patterns)) > 0) {
+			return nil, errNeedsPass
 		}
 		if exists && g.covers(state, cfg) && (written || cfg.AckWait == g.cfg.AckWait) {
 			return consumer.CachedInfo(), nil
 		}
-		patterns := g.allPatterns(state, cfg)
 		if len(patterns) > len(state.Patterns) {
 			setUnsavedPatterns(&cfg, patterns)
 		}
@@ -138,9 +134,6 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		}
 		_, err = write(ctx, g.cfg.Stream, cfg)
 		if err == nil {
-			if err := g.recheckOmitted(ctx, patterns); err != nil {
-				return nil, err
-			}
 			written = true
 			continue
 		}

@@ -44,14 +44,16 @@ func (r *reader) runOrdered(ctx context.Context, src transport.Source, deliver f
 
 // rewind recreates the consumer at its first unacknowledged message, if it has one. The saved
 // position is never beyond that message, so a crash in between loses nothing.
-func (o *orderedReader) rewind(ctx context.Context) (err error) {
+func (o *orderedReader) rewind(ctx context.Context) error {
 	if err := o.checkpoint(ctx); err != nil { // the last one is from before the wait for the lease
 		return err
 	}
 	for delay := recreateDelay; ; delay = noDelay {
-		if o.consumer, err = o.ensureConsumer(ctx, delay); err != nil {
+		consumer, err := o.ensureConsumer(ctx, delay)
+		if err != nil {
 			return err
 		}
+		o.consumer = consumer
 		if o.consumer.NumAckPending == 0 {
 			o.delivered = o.consumer.Delivered.Consumer
 			return nil

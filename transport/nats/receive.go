@@ -22,6 +22,7 @@ type reader struct {
 	puller   *puller
 	busy     bool         // messages have arrived since the group was last idle
 	draining bool         // the group's last message has been handled
+	released bool         // it has ended with unacknowledged messages
 	held     atomic.Int64 // messages that are fetched and not acknowledged
 	drains   atomic.Int32 // since the last maintenance
 }
@@ -45,22 +46,36 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 	return err
 }
 
+// receive continues in each new pass of the group, unless it has lost unacknowledged messages with the last one.
 func (t *Transport) receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	return t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error {
-		g, consumer, err := t.declare(ctx, js, src)
-		if err != nil {
-			return err
+		for {
+			g, consumer, err := t.declare(ctx, js, src)
+			if err != nil {
+				return err
+			}
+			r := &reader{group: g, consumer: consumer}
+			if err := r.run(ctx, src, deliver); r.released || !r.passHasEnded(ctx) {
+				return err
+			}
 		}
-		r := &reader{group: g, consumer: consumer}
-		if src.Ordered {
-			return r.runOrdered(ctx, src, deliver)
-		}
-		receiver, err := r.receiver(src)
-		if err != nil {
-			return err
-		}
-		return receiver.Run(ctx, src, deliver)
 	})
+}
+
+func (r *reader) run(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	if src.Ordered {
+		return r.runOrdered(ctx, src, deliver)
+	}
+	receiver, err := r.receiver(src)
+	if err != nil {
+		return err
+	}
+	return receiver.Run(ctx, src, deliver)
+}
+
+// passHasEnded is called after run, whose last checkpoint has read the group's pass.
+func (r *reader) passHasEnded(ctx context.Context) bool {
+	return ctx.Err() == nil && r.latest.Load().Pass.Number > passOf(r.consumer.Config).Number
 }
 
 // receiver subscribes to the consumer's deliveries, so the result must be run.
@@ -73,7 +88,7 @@ func (r *reader) receiver(src transport.Source) (_ broker.Receiver[*natsgo.Msg],
 	}, err
 }
 
-var errOutdated = errors.New("the group goes back for the stored messages of an added topic")
+var errOutdated = errors.New("the group has replaced its consumer for an added topic")
 
 // patterns reads the patterns of all instances of the group. It fails unless the receiver is in the group's
 // current pass, because a message of another instance's topic could overtake those that the group goes back for.
@@ -83,9 +98,6 @@ func (r *reader) patterns(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	state, _, err := load[groupState](ctx, r.bucket, keyGroup+r.durable)
-	if err == nil && len(state.Added) > 0 { // a pass may be due
-		err = r.checkpoint(ctx)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -169,6 +181,7 @@ func renew(_ context.Context, held []*natsgo.Msg) error {
 
 // release returns messages to the group. If that fails, they are redelivered after AckWait.
 func (r *reader) release(ctx context.Context, held []*natsgo.Msg) {
+	r.released = len(held) > 0
 	for _, msg := range append(held, r.puller.close(ctx)...) { // an open pull would get them again
 		_ = msg.Nak()
 	}

@@ -52,16 +52,15 @@ func (t *Transport) unbind(ctx context.Context, js jetstream.JetStream, src tran
 		if len(state.Patterns) == 0 {
 			return setupError{ErrNoGroup}
 		}
-		if _, err := g.advance(ctx, state, nil, 0); err != nil {
+		if _, _, err := g.advance(ctx, state, nil, 0); err != nil {
 			return err
 		}
 		info, err := stream.Info(ctx)
 		if err != nil {
 			return err
 		}
-		state.Pass.markHandled(state, info) // in case a topic is added again
+		state.Pass.markHandled(state.Patterns, state.Acked, info.State) // in case a topic is added again
 		state.Patterns = slices.DeleteFunc(state.Patterns, isRemoved)
-		state.Added = slices.DeleteFunc(state.Added, isRemoved)
 		if len(state.Patterns) == 0 { // a consumer without a filter gets every subject
 			return setupError{fmt.Errorf("group %s would have no topic left in stream %s; remove the group instead, see docs/nats.md#layout", g.name, t.cfg.Stream)}
 		}

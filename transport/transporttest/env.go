@@ -28,6 +28,8 @@ type env struct {
 	goesBack  bool              // see Suite.GoesBack
 
 	probes sync.Map // group and id to chan struct{}, closed when the group gets it
+
+	probeTopics sync.Map // by group; see Suite.GoesBack
 }
 
 func newEnv(tb reporter, tr transport.Transport, wait time.Duration) *env {

@@ -78,6 +78,10 @@ func (e *env) prepare(group string, window int, topics ...string) *receiver {
 
 func (e *env) prepareSource(src transport.Source) *receiver {
 	probe := probePrefix + newID()
+	if e.goesBack {
+		shared, _ := e.probeTopics.LoadOrStore(src.Group, probe)
+		probe = shared.(string)
+	}
 	src.Topics = append([]string{probe}, src.Topics...)
 	return &receiver{
 		e:      e,

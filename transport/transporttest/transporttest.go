@@ -34,7 +34,8 @@ type Suite struct {
 	// that expect a redelivery after Cut are omitted.
 	SurvivesCut bool
 	// GoesBack means that a group goes back for the stored messages of a topic that is added to it, which
-	// ends its receivers. Each receiver's topics are then declared before anything is sent to them.
+	// ends its receivers. The receivers of a group then share the topic of their probes, and each one's topics are
+	// declared before anything is sent to them.
 	GoesBack bool
 	// OmitTopic, if set, excludes unusual topics that the broker refuses only in combination.
 	// Topics that a transport.Validator refuses are always excluded.
