@@ -126,6 +126,13 @@ type Keyed interface {
 	Left(r *Row, in time.Duration)
 }
 
+// KeyBlocker knows the keys of a queue that wait for another of its keys.
+type KeyBlocker interface {
+	// Blocked returns those keys of the heads. If a value is not empty, it is the other key, and both are polled
+	// soon. Otherwise a scan finds the waiting key again.
+	Blocked(ctx context.Context, lease *Lease, heads []storage.Head) (map[string]string, error)
+}
+
 // Executor starts in-flight messages, records their outcomes and runs failure
 // callbacks. It is safe for concurrent use.
 type Executor struct {

@@ -51,7 +51,7 @@ func (g *Group) Barrier(ctx context.Context, head *engine.Row, readAt time.Time)
 	return seq
 }
 
-// Blocked implements processor.KeyLane.Blocked for a shared order. It only spares the workers the rows that Barrier
+// Blocked implements engine.KeyBlocker for a shared order. It only spares the workers the rows that Barrier
 // would refuse, so it trusts the last search. Only a sequence names the key whose turn it is, because there are few.
 func (g *Group) Blocked(ctx context.Context, lease *engine.Lease, rt *attempt.Route, heads []storage.Head) (map[string]string, error) {
 	blocked := map[string]string{}
