@@ -25,6 +25,9 @@ type pass struct {
 	Number int `json:"number,omitempty"`
 	// Acked is, for each pattern of an earlier pass, a sequence up to which its messages are acknowledged.
 	Acked map[string]uint64 `json:"acked,omitempty"`
+	// Except lists, for a pattern that was added on a stream of others, the overlapping patterns that the group
+	// had before. Their messages may be unread, so its entry in Acked does not apply to them.
+	Except map[string][]string `json:"except,omitempty"`
 	// Until is the time of the stream's last message, in Unix nanoseconds. A later message with
 	// such a sequence belongs to a stream that was created again.
 	Until int64 `json:"until,omitempty"`
@@ -66,7 +69,7 @@ func (p pass) handled(msg *natsgo.Msg, topicOf func(subject string) string) bool
 	}
 	topic := topicOf(msg.Subject)
 	for pattern, acked := range p.Acked {
-		if meta.Sequence.Stream <= acked && transport.Match(pattern, topic) {
+		if meta.Sequence.Stream <= acked && transport.Match(pattern, topic) && !broker.MatchAny(p.Except[pattern], topic) {
 			return true
 		}
 	}
@@ -94,10 +97,16 @@ func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
 func (p *pass) markHandled(patterns []string, through uint64, log jetstream.StreamState) {
 	acked := map[string]uint64{}
 	maps.Copy(acked, p.Acked)
+	except := map[string][]string{}
+	maps.Copy(except, p.Except)
 	for _, pattern := range patterns {
-		acked[pattern] = max(acked[pattern], through)
+		if through >= acked[pattern] {
+			acked[pattern] = through
+			delete(except, pattern)
+		}
 	}
 	p.Acked = acked
+	p.Except = except
 	p.Until = max(0, log.LastTime.UnixNano())
 }
 
@@ -139,13 +148,31 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 		if start, err = g.sequenceBeforeFirst(ctx, log, missed); err != nil {
 			return err
 		}
-	} else { // on a stream of others, the old messages of a topic may have been handled elsewhere
-		state.Pass.markHandled(without(missed, previous.Patterns), max(start, state.Acked), log)
+	} else {
+		g.skipOldMessages(state, without(missed, previous.Patterns), max(start, state.Acked), log)
 	}
 	state.Pass.Number++
 	state.Acked = min(state.Acked, start)
 	state.Checked = min(state.Checked, start)
 	return nil
+}
+
+// skipOldMessages makes sorted patterns that are added on a stream of others start after a sequence, because their
+// old messages may have been handled elsewhere. That sequence can lie past an unread message, since NumPending lags.
+func (g *group) skipOldMessages(state *groupState, added []string, through uint64, log jetstream.StreamState) {
+	state.Pass.markHandled(added, through, log)
+	known := map[string][]string{}
+	for _, pattern := range without(state.Patterns, added) {
+		known[pattern] = g.filters(pattern)
+	}
+	for _, pattern := range added {
+		filters := g.filters(pattern)
+		for other, theirs := range known {
+			if slices.ContainsFunc(filters, func(filter string) bool { return overlapsAny(theirs, filter) }) {
+				state.Pass.Except[pattern] = append(state.Pass.Except[pattern], other)
+			}
+		}
+	}
 }
 
 // without returns the patterns that are not among the sorted others.
