@@ -1,6 +1,8 @@
 package brokers
 
 import (
+	"bytes"
+	"net"
 	"testing"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -9,6 +11,25 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/transport/nats"
 )
+
+// writeFilter dials connections that send what the function returns for each write.
+type writeFilter func(p []byte) []byte
+
+func (f writeFilter) Dial(kind, addr string) (net.Conn, error) {
+	conn, err := new(network).Dial(kind, addr)
+	return &filteredConn{conn, f}, err
+}
+
+type filteredConn struct {
+	net.Conn
+
+	filter writeFilter
+}
+
+func (c *filteredConn) Write(p []byte) (int, error) {
+	_, err := c.Conn.Write(c.filter(p))
+	return len(p), err
+}
 
 // dialing returns another instance of the group, which connects through a dialer.
 func (g *natsGroup) dialing(dialer natsgo.CustomDialer) adapter {
@@ -45,6 +66,29 @@ func TestNATSOverlappingTopicSkipsNoUnreadMessageOnAStreamOfOthers(t *testing.T)
 			g.start(known, added)
 			send(t, g.sender, "order.placed", "last")
 			g.want("unread", "later", "last")
+		})
+	}
+}
+
+// A cluster does not answer the deletion of a consumer that has no leader yet, or the creation of one that
+// another instance deletes meanwhile.
+func TestNATSAddedTopicOutlastsAnUnansweredChangeOfTheConsumer(t *testing.T) {
+	t.Parallel()
+	for name, request := range map[string]string{"deletion": consumerDeletion, "creation": consumerWrite} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cfg, _ := natsConfig(t)
+			g := newNATSGroup(t, cfg, false)
+			declare(t, g.sender, "g", "a")
+			send(t, g.sender, "b", "stored")
+			declare(t, g.dialing(writeFilter(func(p []byte) []byte {
+				if bytes.Contains(p, []byte(request)) {
+					return bytes.ReplaceAll(p, []byte(natsgo.InboxPrefix), []byte("ignored."))
+				}
+				return p
+			})), "g", "b")
+			g.start("a", "b")
+			g.want("stored")
 		})
 	}
 }

@@ -70,11 +70,27 @@ func (g *group) lookUp(ctx context.Context) (jetstream.Consumer, error) {
 	}
 }
 
+var errUnanswered = errors.New("the server has not answered a change of the consumer")
+
+// awaitChange waits a limited time for the answer to a change of the consumer. A cluster gives none for the deletion of a
+// consumer without a leader, or the creation of one that is deleted meanwhile. The time doubles, because the link may be slow.
+func awaitChange(ctx context.Context, wait *time.Duration, change func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, *wait)
+	defer cancel()
+	err := change(limited)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		*wait *= 2
+		return errUnanswered
+	}
+	return err
+}
+
 // ensureConsumer makes the consumer agree with the group's state, and reads both again after every write. An update
 // only removes filters, or changes the settings. It creates a consumer only after that has been missing for delay.
 func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetstream.ConsumerInfo, error) {
 	const maxFailures = 3 // a write fails if another instance has just created or deleted the consumer
 	var missingSince time.Time
+	wait := time.Second
 	for written, failures := false, 0; ; {
 		consumer, err := g.lookUp(ctx)
 		exists := err == nil
@@ -104,10 +120,10 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 			continue
 		}
 		if exists && g.isOutdated(state, consumer.CachedInfo().Config) {
-			err := g.js.DeleteConsumer(ctx, g.cfg.Stream, g.durable)
+			err := awaitChange(ctx, &wait, func(ctx context.Context) error { return g.js.DeleteConsumer(ctx, g.cfg.Stream, g.durable) })
 			if err == nil {
 				delay = createDelay // the files are gone, unless the server has confirmed a simultaneous second deletion early
-			} else if !errors.Is(err, jetstream.ErrConsumerNotFound) {
+			} else if !errors.Is(err, jetstream.ErrConsumerNotFound) && !errors.Is(err, errUnanswered) {
 				return nil, err
 			}
 			continue
@@ -132,7 +148,13 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 		if exists {
 			write = g.js.UpdateConsumer
 		}
-		_, err = write(ctx, g.cfg.Stream, cfg)
+		err = awaitChange(ctx, &wait, func(ctx context.Context) error {
+			_, err := write(ctx, g.cfg.Stream, cfg)
+			return err
+		})
+		if errors.Is(err, errUnanswered) {
+			continue
+		}
 		if err == nil {
 			written = true
 			continue
