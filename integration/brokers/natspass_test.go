@@ -92,3 +92,47 @@ func TestNATSAddedTopicOutlastsAnUnansweredChangeOfTheConsumer(t *testing.T) {
 		})
 	}
 }
+
+// firstMessageSearch is part of the request for a topic's first message.
+const firstMessageSearch = `"next_by_subj"`
+
+// On a slow link, a running instance saves its position during every search.
+func TestNATSAddedTopicIsSavedBesideFrequentCheckpoints(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	cfg.Stream = "shop"
+	g := newNATSGroup(t, cfg, false)
+	declare(t, g.sender, "g", "a")
+	send(t, g.sender, "b", "stored")
+	saved := savedGroupState(t, js)
+	declare(t, g.dialing(writeFilter(func(p []byte) []byte {
+		if bytes.Contains(p, []byte(firstMessageSearch)) {
+			if _, err := js.Publish(t.Context(), saved.Subject, saved.Data); err != nil {
+				t.Error(err)
+			}
+		}
+		return p
+	})), "g", "b")
+	g.start("a", "b")
+	g.want("stored")
+}
+
+// With a round trip for each of some hundred topics, a slow link would exceed the deadline.
+func TestNATSAddedTopicsAreSearchedTogether(t *testing.T) {
+	t.Parallel()
+	cfg, _ := natsConfig(t)
+	g := newNATSGroup(t, cfg, true)
+	declare(t, g.sender, "g", "a")
+	send(t, g.sender, "c", "first")
+	send(t, g.sender, "b", "second")
+	var held []byte
+	declare(t, g.dialing(writeFilter(func(p []byte) (sent []byte) {
+		held = append(held, p...)
+		if bytes.Count(held, []byte(firstMessageSearch)) != 1 {
+			sent, held = held, nil
+		}
+		return sent
+	})), "g", "b", "c")
+	g.start("a", "b", "c")
+	g.want("first", "second")
+}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -118,10 +119,19 @@ func (s *groupState) markUnknownUnbound(log jetstream.StreamState) {
 	}
 }
 
+// search is a result of sequenceBeforeFirst. It stays valid, so a checkpoint keeps it after a conflict.
+// On a slow link, a running instance would otherwise save its position during every attempt.
+type search struct {
+	streamIdentity
+
+	patterns []string
+	before   uint64
+}
+
 // addPatterns adds patterns to a state that is up to date. It begins a new pass if one is new to an existing group, or
 // if the consumer lacks a filter, as after an operator's edit. previous is the state of the last checkpoint, which has
 // made the same check. consumer is nil if the current pass has none.
-func (g *group) addPatterns(ctx context.Context, state, previous *groupState, consumer *jetstream.ConsumerInfo, patterns []string) error {
+func (g *group) addPatterns(ctx context.Context, state, previous *groupState, consumer *jetstream.ConsumerInfo, patterns []string, last *search) error {
 	var missed []string
 	if len(state.Patterns) > 0 {
 		missed = without(patterns, state.Patterns)
@@ -145,9 +155,13 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 	state.Pass.markHandled(without(state.Patterns, missed), state.Acked, log)
 	start := max(previous.Checked, max(log.FirstSeq, 1)-1)
 	if g.goesBack() {
-		if start, err = g.sequenceBeforeFirst(ctx, log, missed); err != nil {
-			return err
+		if !last.sameAs(state.streamIdentity) || !slices.Equal(last.patterns, missed) {
+			if start, err = g.sequenceBeforeFirst(ctx, log, missed); err != nil {
+				return err
+			}
+			*last = search{state.streamIdentity, missed, start}
 		}
+		start = last.before
 	} else {
 		g.skipOldMessages(state, without(missed, previous.Patterns), max(start, state.Acked), log)
 	}
@@ -207,6 +221,9 @@ func (g *group) checkReplaceable(consumer *jetstream.ConsumerInfo) error {
 		"while the group is running; upgrade the server to 2.10.26 or newer, or first let the group catch up and stop all its instances", g.name, version)}
 }
 
+// maxSearches limits the simultaneous requests of sequenceBeforeFirst, because each answer has a whole message.
+const maxSearches = 8
+
 // sequenceBeforeFirst returns a sequence up to which the stream has no message of the patterns.
 func (g *group) sequenceBeforeFirst(ctx context.Context, log jetstream.StreamState, patterns []string) (uint64, error) {
 	get := "STREAM.MSG.GET." + g.cfg.Stream
@@ -214,16 +231,23 @@ func (g *group) sequenceBeforeFirst(ctx context.Context, log jetstream.StreamSta
 		return max(log.FirstSeq, 1) - 1, nil
 	}
 	before := log.LastSeq
-	for _, filter := range limitFilters(g.filters(patterns...)) {
-		var first struct{ Message struct{ Seq uint64 } }
-		err := request(ctx, g.js, get, fmt.Appendf(nil, `{"seq":1,"next_by_subj":%q}`, filter), &first)
-		if hasCode(err, jetstream.JSErrCodeMessageNotFound) {
-			continue
+	for filters := range slices.Chunk(limitFilters(g.filters(patterns...)), maxSearches) {
+		firsts := make([]struct{ Message struct{ Seq uint64 } }, len(filters))
+		errs := make([]error, len(filters))
+		var requests sync.WaitGroup
+		for i, filter := range filters {
+			requests.Go(func() {
+				errs[i] = request(ctx, g.js, get, fmt.Appendf(nil, `{"seq":1,"next_by_subj":%q}`, filter), &firsts[i])
+			})
 		}
-		if err != nil {
-			return 0, err
+		requests.Wait()
+		for i, err := range errs {
+			if err == nil {
+				before = min(before, firsts[i].Message.Seq-1)
+			} else if !hasCode(err, jetstream.JSErrCodeMessageNotFound) {
+				return 0, err
+			}
 		}
-		before = min(before, first.Message.Seq-1)
 	}
 	return before, nil
 }
