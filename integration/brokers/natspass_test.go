@@ -2,13 +2,18 @@ package brokers
 
 import (
 	"bytes"
+	"context"
 	"net"
+	"strings"
 	"testing"
+	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/nats"
 )
 
@@ -135,4 +140,30 @@ func TestNATSAddedTopicsAreSearchedTogether(t *testing.T) {
 	})), "g", "b", "c")
 	g.start("a", "b", "c")
 	g.want("first", "second")
+}
+
+// A receiver with a full window has no open pull, so the server does not tell it of the deletion.
+func TestNATSAcknowledgementDoesNotWaitForAReplacedConsumer(t *testing.T) {
+	t.Parallel()
+	const window = 5
+	cfg, _ := natsConfig(t)
+	cfg.RefreshInterval = time.Hour
+	g := newNATSGroup(t, cfg, false)
+	send(t, g.sender, "a", numbered("a", 0, window)...)
+	last := make(chan transport.Delivery, 1)
+	received := make(chan error, 1)
+	go func() {
+		var held []transport.Delivery
+		received <- g.sender.Receive(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"a"}, Window: window}, func(_ context.Context, batch []transport.Delivery) {
+			if held = append(held, batch...); len(held) == window {
+				last <- held[window-1]
+			}
+		})
+	}()
+	delivery := testwait.Receive(t, "the window is full", last)
+	declare(t, closing(t, nats.New(cfg)), "g", "b")
+	harness.Must(t, delivery.Ack())
+	if err := testwait.Receive(t, "the receiver ends", received); err == nil || !strings.Contains(err.Error(), "replaced its consumer") {
+		t.Errorf("Receive returned %v", err)
+	}
 }

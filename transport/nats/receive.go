@@ -5,7 +5,9 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -161,13 +163,35 @@ func (r *reader) ack(ctx context.Context, msgs []*natsgo.Msg) (err error) {
 		if i < len(msgs)-1 {
 			err = msg.Ack()
 		} else {
-			err = msg.AckSync(natsgo.Context(ctx))
+			err = r.ackAndWait(ctx, msg)
 		}
 		if err != nil && !errors.Is(err, natsgo.ErrMsgAlreadyAckd) {
 			return err
 		}
 	}
 	return nil
+}
+
+// ackAndWait stops waiting once another instance has replaced the consumer. The new one does not answer the
+// acknowledgement of a message that it has yet to deliver.
+func (r *reader) ackAndWait(ctx context.Context, msg *natsgo.Msg) error {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watcher.Go(func() {
+		for broker.Sleep(ctx, time.Second) == nil {
+			current, err := r.js.Consumer(ctx, r.cfg.Stream, r.durable)
+			if err == nil && passOf(current.CachedInfo().Config).Number > passOf(r.consumer.Config).Number {
+				cancel(errOutdated)
+			}
+		}
+	})
+	err := msg.AckSync(natsgo.Context(ctx))
+	if err != nil && errors.Is(context.Cause(ctx), errOutdated) {
+		return errOutdated
+	}
+	return err
 }
 
 func renew(_ context.Context, held []*natsgo.Msg) error {
