@@ -167,3 +167,24 @@ func TestNATSAcknowledgementDoesNotWaitForAReplacedConsumer(t *testing.T) {
 		t.Errorf("Receive returned %v", err)
 	}
 }
+
+// The group would be held up while it skips them, and an instance of 0.13.0 would handle them.
+func TestNATSQuietGroupDoesNotReadOldMessagesOnAStreamOfOthers(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}})
+	harness.Must(t, err)
+	g := newNATSGroup(t, cfg, true)
+	declare(t, g.sender, "g", "a")
+	g.movePast(js)
+	send(t, g.sender, "b", numbered("handled elsewhere", 0, 10)...)
+	declare(t, g.sender, "g", "a") // finds nothing to read
+	send(t, g.sender, "b", "b1")
+	send(t, g.sender, "a", "a1")
+	declare(t, g.sender, "g", "b")
+	g.start("a", "b")
+	g.want("b1", "a1")
+	if n := natsConsumerInfo(t, js).Delivered.Consumer; n != 2 {
+		t.Errorf("the consumer has delivered %d messages, want 2", n)
+	}
+}

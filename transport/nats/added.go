@@ -119,13 +119,25 @@ func (s *groupState) markUnknownUnbound(log jetstream.StreamState) {
 	}
 }
 
-// search is a result of sequenceBeforeFirst. It stays valid, so a checkpoint keeps it after a conflict.
-// On a slow link, a running instance would otherwise save its position during every attempt.
+// search is a call of sequenceBeforeFirst.
 type search struct {
 	streamIdentity
 
 	patterns []string
-	before   uint64
+	after    uint64
+	result   uint64
+}
+
+// searchOnce keeps a result for the next attempt of a checkpoint, because it stays valid. On a slow link,
+// a running instance would otherwise save its position during every attempt.
+func (g *group) searchOnce(ctx context.Context, last *search, next search, log jetstream.StreamState) (_ uint64, err error) {
+	if !last.sameAs(next.streamIdentity) || !slices.Equal(last.patterns, next.patterns) || last.after > next.after {
+		if next.result, err = g.sequenceBeforeFirst(ctx, log, next.patterns, next.after); err != nil {
+			return 0, err
+		}
+		*last = next
+	}
+	return max(last.result, next.after), nil
 }
 
 // addPatterns adds patterns to a state that is up to date. It begins a new pass if one is new to an existing group, or
@@ -155,15 +167,17 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 	state.Pass.markHandled(without(state.Patterns, missed), state.Acked, log)
 	start := max(previous.Checked, max(log.FirstSeq, 1)-1)
 	if g.goesBack() {
-		if !last.sameAs(state.streamIdentity) || !slices.Equal(last.patterns, missed) {
-			if start, err = g.sequenceBeforeFirst(ctx, log, missed); err != nil {
-				return err
-			}
-			*last = search{state.streamIdentity, missed, start}
-		}
-		start = last.before
+		start, err = g.searchOnce(ctx, last, search{streamIdentity: state.streamIdentity, patterns: missed}, log)
 	} else {
-		g.skipOldMessages(state, without(missed, previous.Patterns), max(start, state.Acked), log)
+		added := without(missed, previous.Patterns)
+		g.skipOldMessages(state, added, max(start, state.Acked), log)
+		if start > state.Acked && len(added) == len(missed) { // so that a quiet group does not read all that it skips
+			known := without(state.Patterns, added)
+			state.Acked, err = g.searchOnce(ctx, last, search{streamIdentity: state.streamIdentity, patterns: known, after: state.Acked}, log)
+		}
+	}
+	if err != nil {
+		return err
 	}
 	state.Pass.Number++
 	state.Acked = min(state.Acked, start)
@@ -224,8 +238,8 @@ func (g *group) checkReplaceable(consumer *jetstream.ConsumerInfo) error {
 // maxSearches limits the simultaneous requests of sequenceBeforeFirst, because each answer has a whole message.
 const maxSearches = 8
 
-// sequenceBeforeFirst returns a sequence up to which the stream has no message of the patterns.
-func (g *group) sequenceBeforeFirst(ctx context.Context, log jetstream.StreamState, patterns []string) (uint64, error) {
+// sequenceBeforeFirst returns a sequence up to which the stream has no message of the patterns after another.
+func (g *group) sequenceBeforeFirst(ctx context.Context, log jetstream.StreamState, patterns []string, after uint64) (uint64, error) {
 	get := "STREAM.MSG.GET." + g.cfg.Stream
 	if isDenied(checkPermission(ctx, g.js.Conn(), jetstream.DefaultAPIPrefix+get)) {
 		return max(log.FirstSeq, 1) - 1, nil
@@ -237,7 +251,7 @@ func (g *group) sequenceBeforeFirst(ctx context.Context, log jetstream.StreamSta
 		var requests sync.WaitGroup
 		for i, filter := range filters {
 			requests.Go(func() {
-				errs[i] = request(ctx, g.js, get, fmt.Appendf(nil, `{"seq":1,"next_by_subj":%q}`, filter), &firsts[i])
+				errs[i] = request(ctx, g.js, get, fmt.Appendf(nil, `{"seq":%d,"next_by_subj":%q}`, after+1, filter), &firsts[i])
 			})
 		}
 		requests.Wait()
