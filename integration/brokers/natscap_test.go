@@ -175,6 +175,25 @@ func TestNATSContinuesWhereCAPStopped(t *testing.T) {
 	}
 }
 
+func TestNATSSecondRoleContinuesWhereCAPStopped(t *testing.T) {
+	t.Parallel()
+	url := startNATS(t, nil).ClientURL()
+	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
+	old.publish("order.paid", numbered("paid", 0, 5)...)
+	old.publish("order.placed", "placed")
+	old.handle("order.paid", 2)
+	old.conn.Close()
+
+	g := newNATSGroup(t, nats.Config{URL: url, DotNetCAP: true, AllowLoss: true}, true)
+	stop := g.start("order.placed")
+	g.seen.WaitFor(t, []string{"placed"})
+	stop()
+	g.start("order.paid")
+	want := append([]string{"placed"}, numbered("paid", 2, 5)...)
+	g.seen.WaitFor(t, want)
+	g.seen.Exactly(t, want)
+}
+
 func TestNATSHandoverIsReadOnce(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

@@ -52,9 +52,14 @@ func (h *handover) handled(msg *natsgo.Msg) (handled bool) {
 	return handled
 }
 
+// hasRead reports whether the replaced consumers had all these filters.
+func (h *handover) hasRead(filters []string) bool {
+	return h != nil && len(uncovered(slices.Collect(maps.Keys(h.Acked)), filters)) == 0
+}
+
 // start returns the sequence after which a group with these filters has to read.
 func (h *handover) start(filters []string) uint64 {
-	if len(uncovered(slices.Collect(maps.Keys(h.Acked)), filters)) > 0 {
+	if !h.hasRead(filters) {
 		return 0 // a topic that CAP did not read starts at its oldest message
 	}
 	return slices.Min(slices.Collect(maps.Values(h.Acked)))
