@@ -57,7 +57,8 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 				return err
 			}
 			r := &reader{group: g, consumer: consumer}
-			if err := r.run(ctx, src, deliver); r.released || !r.passHasEnded(ctx) {
+			err = r.run(ctx, src, deliver)
+			if r.released || !r.passHasEnded(ctx) {
 				return err
 			}
 		}
