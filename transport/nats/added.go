@@ -57,12 +57,15 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 }
 
 // startOnStreamOfOthers returns the sequence after which a new pass reads the missed patterns. An added one starts at the
-// group's position, or where the group's predecessor has stopped, if that has read it.
+// group's position, or where the group's predecessor has stopped, if that has read it and the group has never had it.
 func (g *group) startOnStreamOfOthers(ctx context.Context, state, previous *groupState, missed []string, log jetstream.StreamState, last *search) (_ uint64, err error) {
 	deleted := max(log.FirstSeq, 1) - 1
 	start := max(previous.Checked, deleted)
 	added := without(missed, previous.Patterns)
-	inherited := slices.DeleteFunc(slices.Clone(added), func(pattern string) bool { return !state.Handover.hasRead(g.filters(pattern)) })
+	inherited := slices.DeleteFunc(slices.Clone(added), func(pattern string) bool {
+		_, wasUnbound := state.Pass.Acked[pattern]
+		return wasUnbound || !state.Handover.hasRead(g.filters(pattern))
+	})
 	added = without(added, inherited)
 	g.skipOldMessages(state, added, max(start, state.Acked), log)
 	if len(inherited) > 0 {

@@ -1,0 +1,61 @@
+package brokers
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/transport/nats"
+)
+
+// afterCAP returns a group whose first role has replaced CAP and read order.placed. CAP has left paid2 to paid4
+// of order.paid unread, and had no consumer for order.shipped.
+func afterCAP(t *testing.T) (*natsGroup, jetstream.JetStream) {
+	t.Helper()
+	url := startNATS(t, nil).ClientURL()
+	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
+	startCAPOnNATS(t, url, "other.v1", "order.placed", "order.paid", "order.shipped")
+	old.publish("order.paid", numbered("paid", 0, 5)...)
+	old.publish("order.shipped", "handled elsewhere")
+	old.publish("order.placed", "placed")
+	old.handle("order.paid", 2)
+	old.conn.Close()
+
+	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
+	stop := g.start("order.placed")
+	g.want("placed")
+	stop()
+	return g, natsClient(t, url)
+}
+
+// wantThroughNext sends another message of order.placed, and compares what the ordered group has had by then.
+func (g *natsGroup) wantThroughNext(next string, earlier ...string) {
+	g.t.Helper()
+	send(g.t, g.sender, "order.placed", next)
+	g.seen.WaitFor(g.t, []string{next})
+	want := slices.Concat(earlier, []string{next})
+	if got := g.seen.Entries(); !slices.Equal(got, want) {
+		g.t.Fatalf("got %q, want %q", got, want)
+	}
+	g.want(want...)
+}
+
+// Another group may have handled the topic since it was removed.
+func TestNATSTopicThatIsAddedAgainDoesNotGoBackToCAP(t *testing.T) {
+	t.Parallel()
+	g, _ := afterCAP(t)
+	want := []string{"placed", "paid2", "paid3", "paid4"}
+	stop := g.start("order.paid")
+	g.want(want...)
+	stop()
+	harness.Must(t, g.sender.Unbind(t.Context(), "g.v1", "order.paid"))
+	send(t, g.sender, "order.paid", "while removed")
+	stop = g.start("order.placed")
+	g.wantThroughNext("passes it", want...)
+	stop()
+
+	g.start("order.paid")
+	g.wantThroughNext("last", append(want, "passes it")...)
+}
