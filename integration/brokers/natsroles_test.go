@@ -59,3 +59,11 @@ func TestNATSTopicThatIsAddedAgainDoesNotGoBackToCAP(t *testing.T) {
 	g.start("order.paid")
 	g.wantThroughNext("last", append(want, "passes it")...)
 }
+
+func TestNATSNewTopicSkipsOldMessagesWhileTheGroupHasGoneBack(t *testing.T) {
+	t.Parallel()
+	g, _ := afterCAP(t)
+	declare(t, g.sender, "g", "order.paid")
+	g.start("order.shipped")
+	g.wantThroughNext("last", "placed", "paid2", "paid3", "paid4")
+}

@@ -67,7 +67,7 @@ func (g *group) startOnStreamOfOthers(ctx context.Context, state, previous *grou
 		return wasUnbound || !state.Handover.hasRead(g.filters(pattern))
 	})
 	added = without(added, inherited)
-	g.skipOldMessages(state, added, max(start, state.Acked), log)
+	g.skipOldMessages(state, added, max(start, state.Acked, state.Pass.furthest()), log)
 	if len(inherited) > 0 {
 		return min(start, max(state.Handover.start(g.filters(inherited...)), deleted)), nil
 	}

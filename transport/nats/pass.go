@@ -68,6 +68,14 @@ func (p pass) handled(msg *natsgo.Msg, topicOf func(subject string) string) bool
 	return false
 }
 
+// furthest returns the highest position of the earlier passes, which the current one may not have reached yet.
+func (p pass) furthest() (sequence uint64) {
+	for _, acked := range p.Acked {
+		sequence = max(sequence, acked)
+	}
+	return sequence
+}
+
 // follow adds what the group's consumer knows to the state. It reports false, and takes no position,
 // if the consumer belongs to an earlier pass.
 func (s *groupState) follow(c *jetstream.ConsumerInfo) (current bool) {
