@@ -67,3 +67,28 @@ func TestNATSNewTopicSkipsOldMessagesWhileTheGroupHasGoneBack(t *testing.T) {
 	g.start("order.shipped")
 	g.wantThroughNext("last", "placed", "paid2", "paid3", "paid4")
 }
+
+func TestNATSLaterRoleReportsNoLossOfHandledMessages(t *testing.T) {
+	t.Parallel()
+	url := startNATS(t, nil).ClientURL()
+	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
+	old.publish("order.placed", "placed")
+	old.publish("order.paid", "paid")
+	old.publish("order.placed", "passes it")
+	old.conn.Close()
+	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
+	stop := g.start("order.placed")
+	g.want("placed", "passes it")
+	stop()
+
+	declare(t, g.sender, "g", "order.paid")
+	stream, err := natsClient(t, url).Stream(t.Context(), "order")
+	harness.Must(t, err)
+	harness.Must(t, stream.Purge(t.Context(), jetstream.WithPurgeSequence(2))) // as max_age does
+	declare(t, g.sender, "g", "order.paid")
+	if losses := g.sender.Audit(t.Context()).Losses; len(losses) > 0 {
+		t.Errorf("reported %q", losses)
+	}
+	g.start("order.paid")
+	g.want("placed", "passes it", "paid")
+}

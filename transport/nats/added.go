@@ -69,7 +69,9 @@ func (g *group) startOnStreamOfOthers(ctx context.Context, state, previous *grou
 	added = without(added, inherited)
 	g.skipOldMessages(state, added, max(start, state.Acked, state.Pass.furthest()), log)
 	if len(inherited) > 0 {
-		return min(start, max(state.Handover.start(g.filters(inherited...)), deleted)), nil
+		stopped := max(state.Handover.start(g.filters(inherited...)), deleted)
+		first, err := g.searchOnce(ctx, last, search{streamIdentity: state.streamIdentity, patterns: inherited, after: stopped}, log)
+		return min(start, first), err
 	}
 	if start > state.Acked && len(added) == len(missed) { // so that a quiet group does not read all that it skips
 		known := without(state.Patterns, added)
