@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/transport/nats"
 )
 
@@ -40,6 +41,18 @@ func (g *natsGroup) wantThroughNext(next string, earlier ...string) {
 		g.t.Fatalf("got %q, want %q", got, want)
 	}
 	g.want(want...)
+}
+
+func TestNATSLaterRoleWithAWildcardContinuesWhereCAPStopped(t *testing.T) {
+	t.Parallel()
+	for _, pattern := range []string{"order.*", "order.#", "*.paid"} {
+		t.Run(pattern, func(t *testing.T) {
+			t.Parallel()
+			g, _ := afterCAP(t)
+			g.start(pattern)
+			g.wantThroughNext("last", "placed", "paid2", "paid3", "paid4")
+		})
+	}
 }
 
 // Another group may have handled the topic since it was removed.
@@ -91,4 +104,35 @@ func TestNATSLaterRoleReportsNoLossOfHandledMessages(t *testing.T) {
 	}
 	g.start("order.paid")
 	g.want("placed", "passes it", "paid")
+}
+
+// The third role makes the group go back again while the second is in the middle of CAP's backlog.
+func TestNATSBacklogOfAWildcardIsHandledOnceAcrossPasses(t *testing.T) {
+	t.Parallel()
+	url := startNATS(t, nil).ClientURL()
+	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid.card", "order.shipped")
+	old.publish("order.shipped", "shipped")
+	old.publish("order.paid.card", "paid0", "paid1")
+	old.publish("order.placed", "placed")
+	old.conn.Close()
+	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
+	stop := g.start("order.placed")
+	g.want("placed")
+	stop()
+
+	declare(t, g.sender, "g", "order.paid.*")
+	stream, err := natsClient(t, url).Stream(t.Context(), "order")
+	harness.Must(t, err)
+	for info := range stream.ListConsumers(t.Context()).Info() {
+		if info.Config.Description != "g.v1" {
+			continue
+		}
+		consumer, err := stream.Consumer(t.Context(), info.Name)
+		harness.Must(t, err)
+		first, err := consumer.Next(jetstream.FetchMaxWait(testwait.Timeout))
+		harness.Must(t, err)
+		harness.Must(t, first.DoubleAck(t.Context()))
+	}
+	g.start("order.shipped")
+	g.wantThroughNext("last", "placed", "shipped", "paid1")
 }

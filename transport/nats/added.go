@@ -57,19 +57,21 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 }
 
 // startOnStreamOfOthers returns the sequence after which a new pass reads the missed patterns. An added one starts at the
-// group's position, or where the group's predecessor has stopped, if that has read it and the group has never had it.
+// group's position. If the group has never had it, the subjects that its predecessor has read start where that has stopped.
 func (g *group) startOnStreamOfOthers(ctx context.Context, state, previous *groupState, missed []string, log jetstream.StreamState, last *search) (_ uint64, err error) {
 	deleted := max(log.FirstSeq, 1) - 1
 	start := max(previous.Checked, deleted)
 	added := without(missed, previous.Patterns)
 	inherited := slices.DeleteFunc(slices.Clone(added), func(pattern string) bool {
 		_, wasUnbound := state.Pass.Acked[pattern]
-		return wasUnbound || !state.Handover.hasRead(g.filters(pattern))
+		return wasUnbound || len(state.Handover.positions(g.filters(pattern)...)) == 0
 	})
-	added = without(added, inherited)
 	g.skipOldMessages(state, added, max(start, state.Acked, state.Pass.furthest()), log)
 	if len(inherited) > 0 {
-		stopped := max(state.Handover.start(g.filters(inherited...)), deleted)
+		for _, pattern := range inherited {
+			state.Pass.Inherited[pattern] = 0
+		}
+		stopped := max(slices.Min(state.Handover.positions(g.filters(inherited...)...)), deleted)
 		first, err := g.searchOnce(ctx, last, search{streamIdentity: state.streamIdentity, patterns: inherited, after: stopped}, log)
 		return min(start, first), err
 	}

@@ -52,14 +52,22 @@ func (h *handover) handled(msg *natsgo.Msg) (handled bool) {
 	return handled
 }
 
-// hasRead reports whether the replaced consumers had all these filters.
-func (h *handover) hasRead(filters []string) bool {
-	return h != nil && len(uncovered(slices.Collect(maps.Keys(h.Acked)), filters)) == 0
+// positions returns those of the replaced consumers that have read a subject of these filters.
+func (h *handover) positions(filters ...string) (positions []uint64) {
+	if h == nil {
+		return nil
+	}
+	for filter, acked := range h.Acked {
+		if overlapsAny(filters, filter) {
+			positions = append(positions, acked)
+		}
+	}
+	return positions
 }
 
 // start returns the sequence after which a group with these filters has to read.
 func (h *handover) start(filters []string) uint64 {
-	if !h.hasRead(filters) {
+	if len(uncovered(slices.Collect(maps.Keys(h.Acked)), filters)) > 0 {
 		return 0 // a topic that CAP did not read starts at its oldest message
 	}
 	return slices.Min(slices.Collect(maps.Values(h.Acked)))

@@ -20,6 +20,8 @@ type pass struct {
 	// Except lists, for a pattern that was added on a stream of others, the overlapping patterns that the group
 	// had before. Their messages may be unread, so its entry in Acked does not apply to them.
 	Except map[string][]string `json:"except,omitempty"`
+	// Inherited replaces such a pattern's entry in Acked for the subjects that the group's predecessor has read.
+	Inherited map[string]uint64 `json:"inherited,omitempty"`
 	// Until is the time of the stream's last message, in Unix nanoseconds. A later message with
 	// such a sequence belongs to a stream that was created again.
 	Until int64 `json:"until,omitempty"`
@@ -51,7 +53,7 @@ func (p pass) maxWaiting() int {
 }
 
 // handled reports whether an earlier pass has acknowledged a message.
-func (p pass) handled(msg *natsgo.Msg, topicOf func(subject string) string) bool {
+func (p pass) handled(msg *natsgo.Msg, h *handover, topicOf func(subject string) string) bool {
 	if len(p.Acked) == 0 {
 		return false
 	}
@@ -61,6 +63,10 @@ func (p pass) handled(msg *natsgo.Msg, topicOf func(subject string) string) bool
 	}
 	topic := topicOf(msg.Subject)
 	for pattern, acked := range p.Acked {
+		inherited, ok := p.Inherited[pattern]
+		if ok && len(h.positions(msg.Subject)) > 0 {
+			acked = inherited
+		}
 		if meta.Sequence.Stream <= acked && transport.Match(pattern, topic) && !broker.MatchAny(p.Except[pattern], topic) {
 			return true
 		}
@@ -99,14 +105,20 @@ func (p *pass) markHandled(patterns []string, through uint64, log jetstream.Stre
 	maps.Copy(acked, p.Acked)
 	except := map[string][]string{}
 	maps.Copy(except, p.Except)
+	inherited := map[string]uint64{}
+	maps.Copy(inherited, p.Inherited)
 	for _, pattern := range patterns {
 		if through >= acked[pattern] {
 			acked[pattern] = through
 			delete(except, pattern)
+			delete(inherited, pattern)
+		} else if before, ok := inherited[pattern]; ok {
+			inherited[pattern] = max(before, through)
 		}
 	}
 	p.Acked = acked
 	p.Except = except
+	p.Inherited = inherited
 	p.Until = max(0, log.LastTime.UnixNano())
 }
 

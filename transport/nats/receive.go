@@ -112,7 +112,7 @@ func (r *reader) patterns(ctx context.Context) ([]string, error) {
 
 func (r *reader) handledBefore(msg *natsgo.Msg) bool {
 	state := r.latest.Load()
-	return state.Handover.handled(msg) || state.Pass.handled(msg, r.topicOf)
+	return state.Handover.handled(msg) || state.Pass.handled(msg, state.Handover, r.topicOf)
 }
 
 // fetch saves the position when the group becomes idle, in case saveIfDrained has not.
