@@ -1,13 +1,17 @@
 package brokers
 
 import (
+	"context"
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/nats"
 )
 
@@ -135,4 +139,39 @@ func TestNATSBacklogOfAWildcardIsHandledOnceAcrossPasses(t *testing.T) {
 	}
 	g.start("order.shipped")
 	g.wantThroughNext("last", "placed", "shipped", "paid1")
+}
+
+// The old instance saves its position when it stops, after the new one has gone back.
+func TestNATSLossOfAnAddedTopicIsReportedAfterARollout(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	cfg.RefreshInterval = time.Hour
+	g := newNATSGroup(t, cfg, false)
+	send(t, g.sender, "b", "unread")
+	send(t, g.sender, "a", "handled")
+	stop := g.start("a")
+	g.want("handled")
+	stop()
+
+	send(t, g.sender, "a", "held")
+	holding := make(chan struct{})
+	hold := sync.OnceFunc(func() { close(holding) })
+	ctx, cancel := context.WithCancel(t.Context())
+	var old sync.WaitGroup
+	old.Go(func() {
+		_ = g.sender.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{"a"}, Window: 1}, func(context.Context, []transport.Delivery) { hold() })
+	})
+	testwait.Receive(t, "the old instance has a message", holding)
+	added := closing(t, nats.New(cfg))
+	declare(t, added, "g", "b")
+	cancel()
+	old.Wait()
+
+	stream, err := js.Stream(t.Context(), "gocap")
+	harness.Must(t, err)
+	harness.Must(t, stream.Purge(t.Context(), jetstream.WithPurgeSubject("gocap.b")))
+	declare(t, added, "g", "b")
+	if losses := added.Audit(t.Context()).Losses; !harness.Mentions(losses, "a limit or a purge") {
+		t.Errorf("reported %q", losses)
+	}
 }
