@@ -1,6 +1,7 @@
 package brokers
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -174,4 +175,34 @@ func TestNATSLossOfAnAddedTopicIsReportedAfterARollout(t *testing.T) {
 	if losses := added.Audit(t.Context()).Losses; !harness.Mentions(losses, "a limit or a purge") {
 		t.Errorf("reported %q", losses)
 	}
+}
+
+// Another role begins a pass after the receiver's checkpoint, and before the receiver reads the consumer again.
+func TestNATSReceiverSkipsOldMessagesOfAPassThatBeginsAsItStarts(t *testing.T) {
+	t.Parallel()
+	g, _ := afterCAP(t)
+	declare(t, g.sender, "g", "order.paid")
+	send(t, g.sender, "order.placed", "last")
+	lookups := 0
+	starting := g.dialing(writeFilter(func(p []byte) []byte {
+		if !bytes.Contains(p, []byte("CONSUMER.INFO.order.")) {
+			return p
+		}
+		lookups++
+		if lookups == 2 {
+			if err := g.sender.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"order.shipped"}}); err != nil {
+				t.Error(err)
+			}
+		}
+		return p
+	}))
+	var receiver sync.WaitGroup
+	t.Cleanup(receiver.Wait)
+	receiver.Go(func() {
+		for t.Context().Err() == nil {
+			_ = starting.Receive(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"order.placed"}, Window: 1}, g.record)
+		}
+	})
+	g.seen.WaitFor(t, []string{"last"})
+	g.want("placed", "paid2", "paid3", "paid4", "last")
 }

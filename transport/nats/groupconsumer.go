@@ -24,6 +24,14 @@ func (g *group) isOutdated(saved groupState, consumer jetstream.ConsumerConfig) 
 	return passOf(consumer).Number < current.Number
 }
 
+// enterPassOf reads what to skip in a consumer's pass, if another instance has begun that since the last checkpoint.
+func (g *group) enterPassOf(ctx context.Context, consumer jetstream.ConsumerConfig) error {
+	if passOf(consumer).Number <= g.latest.Load().Pass.Number {
+		return nil
+	}
+	return g.checkpoint(ctx)
+}
+
 // errNeedsPass asks for another checkpoint, which begins a pass.
 var errNeedsPass = errors.New("the consumer does not read all topics of the group")
 
@@ -136,7 +144,7 @@ func (g *group) ensureConsumer(ctx context.Context, delay time.Duration) (*jetst
 			return nil, errNeedsPass
 		}
 		if exists && g.covers(state, cfg) && (written || cfg.AckWait == g.cfg.AckWait) {
-			return consumer.CachedInfo(), nil
+			return consumer.CachedInfo(), g.enterPassOf(ctx, cfg)
 		}
 		if len(patterns) > len(state.Patterns) {
 			setUnsavedPatterns(&cfg, patterns)
