@@ -60,6 +60,23 @@ func TestNATSLaterRoleWithAWildcardContinuesWhereCAPStopped(t *testing.T) {
 	}
 }
 
+func TestNATSLaterRoleRepeatsNothingThatCAPHasHandledMeanwhile(t *testing.T) {
+	t.Parallel()
+	url := startNATS(t, nil).ClientURL()
+	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
+	old.publish("order.placed", "placed")
+	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
+	stop := g.start("order.placed")
+	g.want("placed")
+	stop()
+	old.publish("order.paid", numbered("paid", 0, 5)...)
+	old.handle("order.paid", 3)
+	old.conn.Close()
+
+	g.start("order.paid")
+	g.wantThroughNext("last", "placed", "paid3", "paid4")
+}
+
 // Another group may have handled the topic since it was removed.
 func TestNATSTopicThatIsAddedAgainDoesNotGoBackToCAP(t *testing.T) {
 	t.Parallel()

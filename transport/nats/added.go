@@ -38,6 +38,9 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 	if err != nil {
 		return err
 	}
+	if err := g.followCAP(ctx, state, without(missed, previous.Patterns), stream.CachedInfo()); err != nil {
+		return err
+	}
 	log := stream.CachedInfo().State
 	state.Pass.markHandled(previous.Patterns, previous.Acked, log)
 	state.Pass.markHandled(without(state.Patterns, missed), state.Acked, log)

@@ -144,6 +144,35 @@ func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patt
 	return nil
 }
 
+// followCAP reads CAP's position again for the subjects that only the added patterns have, because CAP may have
+// gone on handling those after the takeover.
+func (g *group) followCAP(ctx context.Context, state *groupState, added []string, stream *jetstream.StreamInfo) error {
+	h := state.Handover
+	if h == nil || g.cfg.Consumers[g.name] != "" {
+		return nil
+	}
+	hasPositions := slices.Max(slices.Collect(maps.Values(h.Acked))) > 0
+	if isOfEarlierStream := hasPositions && stream.Created.UnixNano() > h.Until; isOfEarlierStream {
+		return nil
+	}
+	wanted := g.filters(added...)
+	read := g.filters(without(state.Patterns, added)...)
+	subjects := slices.DeleteFunc(slices.Collect(maps.Keys(h.Acked)), func(subject string) bool {
+		return !overlapsAny(wanted, subject) || overlapsAny(read, subject)
+	})
+	consumers, err := g.guessConsumers(ctx, subjects)
+	if err != nil || len(consumers) == 0 {
+		return err
+	}
+	state.Handover = &handover{Acked: maps.Clone(h.Acked), Until: stream.State.LastTime.UnixNano()}
+	for _, subject := range subjects {
+		if c := consumers[g.capName(subject)]; c != nil {
+			state.Handover.Acked[subject] = max(h.Acked[subject], min(ackedThrough(c), stream.State.LastSeq))
+		}
+	}
+	return nil
+}
+
 // stuckDeliveries is less than a day's redeliveries of one message, which CAP gets every 30 s.
 const stuckDeliveries = 2000
 
