@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -95,6 +96,23 @@ func TestNATSAddedTopicOutlastsAnUnansweredChangeOfTheConsumer(t *testing.T) {
 			g.start("a", "b")
 			g.want("stored")
 		})
+	}
+}
+
+// A cluster does not answer the read of a key while the new bucket has no leader.
+func TestNATSDeclareOutlastsAnUnansweredReadOfAKey(t *testing.T) {
+	t.Parallel()
+	cfg, _ := natsConfig(t)
+	g := newNATSGroup(t, cfg, false)
+	var dropped atomic.Bool
+	declare(t, g.dialing(writeFilter(func(p []byte) []byte {
+		if bytes.Contains(p, []byte(`"last_by_subj"`)) && !dropped.Swap(true) {
+			return bytes.ReplaceAll(p, []byte(natsgo.InboxPrefix), []byte("ignored."))
+		}
+		return p
+	})), "g", "a")
+	if !dropped.Load() {
+		t.Error("the instance has read no key")
 	}
 }
 

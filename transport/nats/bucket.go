@@ -94,14 +94,17 @@ func (g *group) replicate(ctx context.Context, replicas int) {
 }
 
 func (b *bucket) get(ctx context.Context, key string) (entry, error) {
-	var response struct {
-		Message entry `json:"message"`
-	}
-	err := request(ctx, b.js, "STREAM.MSG.GET."+b.name, fmt.Appendf(nil, `{"last_by_subj":%q}`, b.prefix+key), &response)
+	e, err := askUntilAnswered(ctx, func(ctx context.Context) (entry, error) {
+		var response struct {
+			Message entry `json:"message"`
+		}
+		err := request(ctx, b.js, "STREAM.MSG.GET."+b.name, fmt.Appendf(nil, `{"last_by_subj":%q}`, b.prefix+key), &response)
+		return response.Message, err
+	})
 	if hasCode(err, jetstream.JSErrCodeMessageNotFound) {
 		err = nil
 	}
-	return response.Message, err
+	return e, err
 }
 
 // put writes a key if it still has a revision, and returns the new one. A nil value deletes the key.

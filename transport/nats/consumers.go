@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -28,6 +30,34 @@ func request(ctx context.Context, js jetstream.JetStream, subject string, body [
 		return failure.Error
 	}
 	return json.Unmarshal(msg.Data, response)
+}
+
+// askUntilAnswered repeats a read each second, because a cluster leaves it unanswered while a new stream or consumer has
+// no leader. It takes the first answer to any request, because the link may merely be slow.
+func askUntilAnswered[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
+	type answer struct {
+		value T
+		err   error
+	}
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	first := make(chan answer, 1)
+	for {
+		requests.Go(func() {
+			value, err := ask(ctx)
+			select {
+			case first <- answer{value, err}:
+			default:
+			}
+		})
+		select {
+		case a := <-first:
+			return a.value, a.err
+		case <-time.After(time.Second):
+		}
+	}
 }
 
 // allConsumers fails if the list is incomplete. The server leaves out consumers whose node does

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -50,32 +49,11 @@ func (g *group) covers(saved groupState, consumer jetstream.ConsumerConfig) bool
 	return !g.isOutdated(saved, consumer) && len(all) == len(readable) && slices.Equal(consumer.FilterSubjects, limitFilters(g.filters(all...)))
 }
 
-// lookUp reads the consumer. A cluster can leave that request unanswered while another instance creates the consumer,
-// so it asks again each second. It takes the first answer to any request, because the link may merely be slow.
+// lookUp reads the consumer.
 func (g *group) lookUp(ctx context.Context) (jetstream.Consumer, error) {
-	type answer struct {
-		consumer jetstream.Consumer
-		err      error
-	}
-	var requests sync.WaitGroup
-	defer requests.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	first := make(chan answer, 1)
-	for {
-		requests.Go(func() {
-			consumer, err := g.js.Consumer(ctx, g.cfg.Stream, g.durable)
-			select {
-			case first <- answer{consumer, err}:
-			default:
-			}
-		})
-		select {
-		case a := <-first:
-			return a.consumer, a.err
-		case <-time.After(time.Second):
-		}
-	}
+	return askUntilAnswered(ctx, func(ctx context.Context) (jetstream.Consumer, error) {
+		return g.js.Consumer(ctx, g.cfg.Stream, g.durable)
+	})
 }
 
 var errUnanswered = errors.New("the server has not answered a change of the consumer")
