@@ -1,6 +1,8 @@
 package watermill
 
 import (
+	"net"
+	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -19,6 +21,33 @@ func TestAMQP(t *testing.T) {
 
 func BenchmarkAMQP(b *testing.B) { bench(b, openAMQP) }
 
+// sockets are those that watermill-amqp has opened. Its Close leaves a connection open if it is just reconnecting.
+type sockets struct {
+	mu     sync.Mutex
+	opened []net.Conn
+}
+
+var amqpSockets sockets //nolint:gochecknoglobals // TestMain closes them
+
+func (s *sockets) dial(network, addr string) (net.Conn, error) {
+	conn, err := amqp091.DefaultDial(wait)(network, addr)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opened = append(s.opened, conn)
+	return conn, nil
+}
+
+func (s *sockets) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, conn := range s.opened {
+		_ = conn.Close() // nearly all are closed already
+	}
+}
+
 // openAMQP has an exchange of its own and one queue per group, whatever its topics:
 // so patterns work, and a message that matches several comes once.
 func openAMQP(tb testing.TB) wmadapter.Config {
@@ -26,6 +55,7 @@ func openAMQP(tb testing.TB) wmadapter.Config {
 	exchange := "gocap-wm-" + unit()
 	cfg := func(group string) wmamqp.Config {
 		c := wmamqp.NewDurableTopicConfig(testenv.RabbitMQ(tb), exchange, exchange+"."+wmadapter.Names(".-", 200)(group))
+		c.Connection.AmqpConfig = &amqp091.Config{Dial: amqpSockets.dial}
 		c.Exchange.Durable = true
 		c.Publish.ConfirmDelivery = true
 		c.Publish.ChannelPoolSize = 0 // with a pool, publishers block forever after a lost connection

@@ -18,7 +18,7 @@ import (
 // wait bounds every wait of a test for one event.
 const wait = testwait.Timeout
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) { leaktest.Main(m, amqpSockets.close) }
 
 // unit is a short name that is unique.
 func unit() string {
