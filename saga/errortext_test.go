@@ -37,14 +37,12 @@ func TestErrorOfAParticipantHidesNoWorkThatWasDoneTwice(t *testing.T) {
 	t.Parallel()
 	inWorld(t, impatient(undoable("a"), undoable("b")), func(w *world) {
 		w.failingWithAQuotedError()
-		w.returns("undo-a", 0, nil)
-		w.must(w.other.Pause("other"))
+		w.returns("undo-a", 5*time.Minute, nil) // it holds the marker, so the resolution cannot come first
 		w.retry()
 		w.after(3*time.Minute, saga.NeedsAttention, "do-a")
 		w.resolve("a")
 		w.after(time.Minute, saga.Compensated, "do-a")
-		w.must(w.other.Resume("other"))
-		if s := w.after(time.Minute, saga.NeedsAttention, "do-a undo-a"); !strings.Contains(s.Problem, "done twice") {
+		if s := w.after(2*time.Minute, saga.NeedsAttention, "do-a undo-a"); !strings.Contains(s.Problem, "done twice") {
 			w.Errorf("the problem is %q", s.Problem)
 		}
 	})
