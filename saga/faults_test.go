@@ -387,7 +387,9 @@ func TestCommandWhoseMarkerMayHaveExpiredNeedsAttention(t *testing.T) {
 		w.must(errors.Join(w.other.Stop(w.Context()), w.coordinator.Stop(w.Context())))
 		time.Sleep(50 * time.Hour)
 		_, err := w.markers.PurgeSagas(w.Context(), 10)
-		w.must(errors.Join(err, w.other.Start(w.Context()), w.coordinator.Start(w.Context())))
+		w.must(err)
+		w.must(w.coordinator.Start(w.Context())) // with AllowUnroutable, memqueue would drop an earlier reply
+		w.must(w.other.Start(w.Context()))
 		if s := w.after(2*time.Minute, saga.NeedsAttention, "do-a"); !strings.Contains(s.Problem, "older than the saga's Retention") || w.call(0).Halted {
 			w.Errorf("%+v", s)
 		}
