@@ -16,9 +16,19 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 )
 
+// firstRole takes over from CAP with the topic order.placed, and stops once it has had these messages.
+func firstRole(t *testing.T, url string, texts ...string) *natsGroup {
+	t.Helper()
+	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
+	stop := g.start("order.placed")
+	g.want(texts...)
+	stop()
+	return g
+}
+
 // afterCAP returns a group whose first role has replaced CAP and read order.placed. CAP has left paid2 to paid4
 // of order.paid unread, and had no consumer for order.shipped.
-func afterCAP(t *testing.T) (*natsGroup, jetstream.JetStream) {
+func afterCAP(t *testing.T) *natsGroup {
 	t.Helper()
 	url := startNATS(t, nil).ClientURL()
 	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
@@ -29,11 +39,7 @@ func afterCAP(t *testing.T) (*natsGroup, jetstream.JetStream) {
 	old.handle("order.paid", 2)
 	old.conn.Close()
 
-	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
-	stop := g.start("order.placed")
-	g.want("placed")
-	stop()
-	return g, natsClient(t, url)
+	return firstRole(t, url, "placed")
 }
 
 // wantThroughNext sends another message of order.placed, and compares what the ordered group has had by then.
@@ -53,7 +59,7 @@ func TestNATSLaterRoleWithAWildcardContinuesWhereCAPStopped(t *testing.T) {
 	for _, pattern := range []string{"order.*", "order.#", "*.paid"} {
 		t.Run(pattern, func(t *testing.T) {
 			t.Parallel()
-			g, _ := afterCAP(t)
+			g := afterCAP(t)
 			g.start(pattern)
 			g.wantThroughNext("last", "placed", "paid2", "paid3", "paid4")
 		})
@@ -65,10 +71,7 @@ func TestNATSLaterRoleRepeatsNothingThatCAPHasHandledMeanwhile(t *testing.T) {
 	url := startNATS(t, nil).ClientURL()
 	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
 	old.publish("order.placed", "placed")
-	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
-	stop := g.start("order.placed")
-	g.want("placed")
-	stop()
+	g := firstRole(t, url, "placed")
 	old.publish("order.paid", numbered("paid", 0, 5)...)
 	old.handle("order.paid", 3)
 	old.conn.Close()
@@ -77,10 +80,28 @@ func TestNATSLaterRoleRepeatsNothingThatCAPHasHandledMeanwhile(t *testing.T) {
 	g.wantThroughNext("last", "placed", "paid3", "paid4")
 }
 
+// The new stream's first message has a sequence that CAP had handled in the old one.
+func TestNATSLaterRoleSkipsNothingOfAStreamThatWasCreatedAgain(t *testing.T) {
+	t.Parallel()
+	url := startNATS(t, nil).ClientURL()
+	old := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
+	old.publish("order.placed", "handled by CAP", "placed")
+	old.handle("order.placed", 1)
+	old.conn.Close()
+	g := firstRole(t, url, "placed")
+
+	harness.Must(t, natsClient(t, url).DeleteStream(t.Context(), "order"))
+	again := startCAPOnNATS(t, url, "g.v1", "order.placed", "order.paid")
+	again.publish("order.placed", "first of the new stream")
+	again.conn.Close()
+	g.start("order.placed", "order.paid")
+	g.wantThroughNext("last", "placed", "first of the new stream")
+}
+
 // Another group may have handled the topic since it was removed.
 func TestNATSTopicThatIsAddedAgainDoesNotGoBackToCAP(t *testing.T) {
 	t.Parallel()
-	g, _ := afterCAP(t)
+	g := afterCAP(t)
 	want := []string{"placed", "paid2", "paid3", "paid4"}
 	stop := g.start("order.paid")
 	g.want(want...)
@@ -97,7 +118,7 @@ func TestNATSTopicThatIsAddedAgainDoesNotGoBackToCAP(t *testing.T) {
 
 func TestNATSNewTopicSkipsOldMessagesWhileTheGroupHasGoneBack(t *testing.T) {
 	t.Parallel()
-	g, _ := afterCAP(t)
+	g := afterCAP(t)
 	declare(t, g.sender, "g", "order.paid")
 	g.start("order.shipped")
 	g.wantThroughNext("last", "placed", "paid2", "paid3", "paid4")
@@ -111,10 +132,7 @@ func TestNATSLaterRoleReportsNoLossOfHandledMessages(t *testing.T) {
 	old.publish("order.paid", "paid")
 	old.publish("order.placed", "passes it")
 	old.conn.Close()
-	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
-	stop := g.start("order.placed")
-	g.want("placed", "passes it")
-	stop()
+	g := firstRole(t, url, "placed", "passes it")
 
 	declare(t, g.sender, "g", "order.paid")
 	stream, err := natsClient(t, url).Stream(t.Context(), "order")
@@ -137,10 +155,7 @@ func TestNATSBacklogOfAWildcardIsHandledOnceAcrossPasses(t *testing.T) {
 	old.publish("order.paid.card", "paid0", "paid1")
 	old.publish("order.placed", "placed")
 	old.conn.Close()
-	g := newNATSGroup(t, nats.Config{URL: url, Stream: "order", Subjects: []string{"order.>"}, AllowLoss: true}, true)
-	stop := g.start("order.placed")
-	g.want("placed")
-	stop()
+	g := firstRole(t, url, "placed")
 
 	declare(t, g.sender, "g", "order.paid.*")
 	stream, err := natsClient(t, url).Stream(t.Context(), "order")
@@ -197,7 +212,7 @@ func TestNATSLossOfAnAddedTopicIsReportedAfterARollout(t *testing.T) {
 // Another role begins a pass after the receiver's checkpoint, and before the receiver reads the consumer again.
 func TestNATSReceiverSkipsOldMessagesOfAPassThatBeginsAsItStarts(t *testing.T) {
 	t.Parallel()
-	g, _ := afterCAP(t)
+	g := afterCAP(t)
 	declare(t, g.sender, "g", "order.paid")
 	send(t, g.sender, "order.placed", "last")
 	lookups := 0
