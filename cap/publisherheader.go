@@ -2,9 +2,8 @@ package cap
 
 import (
 	"cmp"
+	"crypto/rand"
 	"maps"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/capbus/gocap/internal/engine/publisherid"
@@ -14,10 +13,10 @@ import (
 
 // A message with a key gets wire.HeaderPublisher when it is sent, because Publish may run before Start, and reads nothing.
 
-// serviceName returns the name from which a new outbox derives its id.
+// serviceName returns the name from which a new outbox derives its id. Services without a name must not share an id,
+// because a message of one could then wait behind a message of the other that is retrying for it.
 func (b *Bus) serviceName() string {
-	program, _ := os.Executable() // without it, such services only share the order of their keys
-	return b.opts.GroupNamePrefix + "." + cmp.Or(b.opts.DefaultGroupName, filepath.Base(program))
+	return b.opts.GroupNamePrefix + "." + cmp.Or(b.opts.DefaultGroupName, rand.Text())
 }
 
 // namePublisher replaces any id that a handler has copied from its own message.

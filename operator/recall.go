@@ -31,7 +31,7 @@ func (o *Operator) standingStill(ctx context.Context, box Box, rows []*storage.R
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(rows), func(row *storage.Row) bool { return !stopped.allowsRecall(row) }), nil
+	return slices.DeleteFunc(slices.Clone(rows), func(row *storage.Row) bool { return !stopped.covers(row) }), nil
 }
 
 // recallWithdrawn ends the wait of the listed rows whose owner is paused or gone, and updates them.

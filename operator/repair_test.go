@@ -136,18 +136,3 @@ func TestTheAuditLogKeepsTheCountOfAChangeThatLosesItsDatabase(t *testing.T) {
 		})
 	}
 }
-
-func TestADueMessageIsNotTakenFromTheLastRelease(t *testing.T) {
-	t.Parallel()
-	for format, done := range map[int]int{0: 0, 14: 1} {
-		h := newHistory(t, operator.Received)
-		must(t, h.member.Leave(t.Context()))
-		m, err := h.Read(t.Context(), h.box, h.add("k", storage.Outcome{Kind: storage.Retry}).String())
-		must(t, err)
-		want(t, "pause", 1, 0)(h.Pause(t.Context(), "shop", operator.PauseOptions{Force: true}))
-		h.report(operator.Instance{
-			Format: format, ReportedAt: time.Now(), Paused: []string{"shop"}, Subscriptions: []operator.Subscription{{Group: "shop", Name: h.subscriber}},
-		})
-		want(t, "edit", done, 1-done)(h.EditAndRetry(t.Context(), m.ID, operator.Edit{Digest: m.BodyDigest(), Body: []byte("2")}))
-	}
-}

@@ -71,13 +71,6 @@ func (s standstill) covers(row *storage.Row) bool {
 	})
 }
 
-// allowsRecall is covers for a change of the row itself. An instance of 0.13.0 can report a pause without an attempt
-// that has just begun, and can run after the resume what a worker has kept in memory.
-func (s standstill) allowsRecall(row *storage.Row) bool {
-	id := SubscriptionID{Group: row.Group, Subscriber: row.Subscriber}
-	return s.covers(row) && !slices.ContainsFunc(s.instances, func(in Instance) bool { return in.Has(id) && in.Format == 0 })
-}
-
 // hasStopped reports whether an instance has followed a pause that still lasts, and has finished its attempts.
 func (s standstill) hasStopped(in Instance, id SubscriptionID) bool {
 	reportedSince := func(paused SubscriptionID) bool {

@@ -38,6 +38,8 @@ type deployment struct {
 
 	// rolling means that the release may run beside the working tree, and read what that has written.
 	rolling bool
+	// formats has the stored format of each program. That of the working tree is above all others.
+	formats map[string]int
 }
 
 func openStore(t *testing.T, database, dsn string) *gormstore.Store {

@@ -136,6 +136,29 @@ func testDerivedPublisherID(t *testing.T, d *deployment, oldProgram, newProgram 
 	wantFields(t, entriesOf(newProgram), released)
 }
 
+// testNamelessPublisher checks that a publisher without a name keeps the id that the release has given it. It gets
+// another one only after the changelog's step, which deletes both entries.
+func testNamelessPublisher(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	idOf := func(program string) string {
+		start(t, program, "instance", d.cfg).stop()
+		return awaitEntries(t, d.metadata, entryCounts{"publisher": 1})[0].Name
+	}
+	ids := []string{idOf(oldProgram)}
+	if upgraded := idOf(newProgram); upgraded != ids[0] {
+		t.Fatalf("the id has changed from %s to %s", ids[0], upgraded)
+	}
+	for range 2 {
+		must(t, d.metadata.DeleteEntry(t.Context(), "publisher", ids[len(ids)-1]))
+		must(t, d.metadata.DeleteEntry(t.Context(), "publisher-choice", "id"))
+		id := idOf(newProgram)
+		if slices.Contains(ids, id) {
+			t.Fatalf("a new outbox has got the id %s again", id)
+		}
+		ids = append(ids, id)
+	}
+}
+
 // withFaultyHandlers returns the configuration of an instance on which only handlers fail.
 func (d *deployment) withFaultyHandlers() service.Config {
 	cfg := d.cfg

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
@@ -82,9 +81,6 @@ func wantReply(t *testing.T, op string, earlier json.RawMessage, readers ...*ins
 		got := map[string]string{}
 		flatten(got, "", in.do(op).State)
 		for path, value := range want {
-			if in.isReleased() && strings.HasSuffix(path, "/Message/given_up") {
-				continue // The operator.Message of 0.13.0 has no such field.
-			}
 			if got[path] != value {
 				t.Errorf("%s reads %s as %s, want %s", in.name, path, got[path], value)
 			}

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
@@ -11,9 +10,6 @@ import (
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
 )
-
-// refusedMove is part of the error of a start that would move a handler beside 0.13.0.
-const refusedMove = "in separate rollouts"
 
 // refuseSixthCopy lets only five rows into the shared order.
 const refuseSixthCopy = `
@@ -62,80 +58,58 @@ func finishesInterruptedMove(order string) scenario {
 		current := launch(t, newProgram, "new", withOrder(d.cfg, order))
 		later := eventsOfOneKey("later", 5)
 		current.do("publish", later...)
-		testwait.Eventually(t, "the report of the killed instance has expired", func() bool {
-			reply := current.exchange(service.Command{Op: "start"})
-			if reply.Error != "" && !strings.Contains(reply.Error, refusedMove) {
-				t.Fatal(reply.Error)
-			}
-			return reply.Error == ""
-		})
+		current.do("start")
 		events = append(events, later...)
 		wantOneEffectEach(t, events, d.drain(len(events)))
 		current.stop()
 	}
 }
 
-// testRefusedMove has a handler join an order, which must wait until the release has stopped.
-func testRefusedMove(t *testing.T, d *deployment, oldProgram, newProgram string) {
+// testMoveRollout has a handler join an order beside the other version, and leave it in a rollback.
+func testMoveRollout(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 	t.Helper()
 	traffic := &keyedTraffic{d: d}
-	old := start(t, oldProgram, "old", d.cfg)
-	traffic.publish(keyOrder, old)
-	joining := launch(t, newProgram, "joining", withOrder(d.cfg, format6.ByKey))
-	if reply := joining.exchange(service.Command{Op: "start"}); !strings.Contains(reply.Error, refusedMove) {
-		t.Fatalf("beside the release, the start has the result %q", reply.Error)
-	}
-	traffic.publish(keyOrder, old)
-	old.stop()
-	joining.do("start")
+	first := start(t, firstProgram, "first", d.cfg)
+	traffic.publish(keyOrder, first)
+	joining := start(t, secondProgram, "joining", withOrder(d.cfg, format6.ByKey))
+	traffic.publish(keyOrder, first, joining)
+	first.stop()
 	traffic.publish(keyOrder, joining)
+	first = start(t, firstProgram, "first, restarted", d.cfg)
+	traffic.publish(keyOrder, first, joining)
 	joining.stop()
+	traffic.publish(keyOrder, first)
+	first.stop()
 }
 
 // testSiblingsRollout deploys two subscriptions without an order option whose messages have one key, and rolls them
-// back. Each keeps its own order throughout. They have a common one while only the working tree runs.
+// back. They keep a common order throughout.
 func testSiblingsRollout(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	cfg := d.with(format13.Siblings)
-	var bySubscription []service.Event // with a key for each
-	publish := func(running ...*instance) (events []service.Event) {
+	var events []service.Event
+	publish := func(running ...*instance) {
 		for _, in := range running {
 			for range 5 {
 				for _, op := range []string{"publish", "publish related"} {
-					e := service.Event{Name: fmt.Sprint("event-", len(bySubscription)), Key: "k"}
+					e := service.Event{Name: fmt.Sprint("event-", len(events)), Key: "k"}
 					in.do(op, e)
 					events = append(events, e)
-					bySubscription = append(bySubscription, service.Event{Name: e.Name, Key: op})
 				}
 			}
 		}
-		return events
-	}
-	check := func() []service.Effect {
-		effects := d.drain(len(bySubscription))
-		wantOneEffectEach(t, bySubscription, effects)
-		return effects
 	}
 
 	old := start(t, oldProgram, "old", cfg)
 	publish(old)
 	current := start(t, newProgram, "new", cfg)
-	publish(old, current)
-	check()
-	publish(old, current)
+	publish(old, current, old, current)
 	old.stop()
-	earlier := len(check())
-
-	events := publish(current)
-	wantOneEffectEach(t, events, check()[earlier:])
-
 	publish(current)
 	old = start(t, oldProgram, "old, restarted", cfg)
-	publish(old, current)
-	check()
-	publish(old, current)
+	publish(old, current, old, current)
 	current.kill()
 	publish(old)
-	check()
+	wantOneEffectEach(t, events, d.drain(len(events)))
 	old.stop()
 }

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -119,8 +118,6 @@ func testTenantsKeys(t *testing.T, d *deployment, firstProgram, secondProgram st
 	}
 	first.stop()
 
-	workingTree, err := os.Executable()
-	must(t, err)
 	second := start(t, secondProgram, "second", d.cfg)
 	for _, c := range []struct {
 		tenant, key string
@@ -128,9 +125,9 @@ func testTenantsKeys(t *testing.T, d *deployment, firstProgram, secondProgram st
 	}{
 		{tenant: tenant, key: "own"},
 		{tenant: "", key: "common"},
-		{tenant: "", key: "own", isNew: secondProgram == workingTree},
+		{tenant: "", key: "own", isNew: d.formats[secondProgram] >= 14},
 		{tenant: "acme", key: "own", isNew: true},
-		{tenant: "acme", key: "common", isNew: firstProgram == workingTree},
+		{tenant: "acme", key: "common", isNew: d.formats[firstProgram] >= 14},
 	} {
 		if got := isNew(second, c.tenant, c.key); got != c.isNew {
 			t.Errorf("the key %q of the tenant %q: new is %t", c.key, c.tenant, got)

@@ -53,6 +53,28 @@ func testMetadataEntries(t *testing.T, d *deployment, oldProgram, newProgram str
 	wantFields(t, entriesOf(newProgram), released)
 }
 
+// testQueuesClaimsAndNotes checks that both versions describe a service's queues, its schedule and the partitions
+// for its keys alike. The working tree must also report a format, or the release would take it for an older one.
+func testQueuesClaimsAndNotes(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	d.cfg.DefaultGroup = "shop"
+	d.cfg.Scheduled = true
+	entriesOf := func(program string) map[string]string {
+		in := start(t, program, "instance", d.cfg)
+		in.do("publish", service.Event{Name: "event", Key: "k"})
+		entries := awaitEntries(t, d.metadata, entryCounts{"group-queue": len(d.cfg.Groups), "schedule-claim": 1, "sender-note": 1})
+		reports, err := d.operator.Instances(t.Context())
+		must(t, err)
+		if len(reports) != 1 || reports[0].Format < 14 {
+			t.Errorf("the reports are %+v", reports)
+		}
+		in.stop()
+		return removeEntries(t, d.metadata, entries)
+	}
+	released := entriesOf(oldProgram)
+	wantFields(t, entriesOf(newProgram), released)
+}
+
 // testForwardingGroups checks that both versions describe the groups in the home database of shards alike.
 func testForwardingGroups(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
@@ -105,7 +127,7 @@ func removeEntries(t *testing.T, store storage.Metadata, entries []storage.Entry
 	}
 	for field := range fields {
 		isTime := strings.HasPrefix(field, "deletion/")
-		if isTime || slices.Contains([]string{"instance", "program", "from", "until"}, path.Base(field)) {
+		if isTime || slices.Contains([]string{"instance", "program", "from", "until", "since"}, path.Base(field)) {
 			fields[field] = "any"
 		}
 	}

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"os"
 	"testing"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
@@ -37,9 +36,7 @@ func testUnboundTopic(t *testing.T, d *deployment, firstProgram, secondProgram s
 	after := service.Event{Name: "after", Key: "k"}
 	second.do("publish", after)
 	events = append(events, after, service.Event{Name: format7.Ship + " after"})
-	current, err := os.Executable()
-	must(t, err)
-	if d.cfg.Broker.Kind == "nats" && secondProgram == current { // elsewhere, the topic starts at the group's position
+	if d.cfg.Broker.Kind == "nats" && d.formats[secondProgram] >= 14 { // elsewhere, the topic starts at the group's position
 		events = append(events, service.Event{Name: format7.Ship + " unbound"})
 	}
 	wantOneEffectEach(t, events, d.drain(len(events)))

@@ -13,42 +13,9 @@ import (
 
 // A handler moves to another subscription when it joins or leaves a shared order. Package consumer/rollout moves its rows.
 
-// storedFormat is that of this release. From this format on, instances give a handler only one subscription.
-const storedFormat = 14
-
-// mayMove reports whether all instances that store rows of a group would obey a move. With an in-process queue,
-// each sender stores rows.
-func (r *Reporter) mayMove(group string, peers []operator.Instance) bool {
-	return !slices.ContainsFunc(peers, func(in operator.Instance) bool {
-		return in.Format == 0 && (in.Serves(group) || r.e.Local != nil && len(in.Subscriptions) > 0)
-	})
-}
-
-// checkMoves refuses a move beside instances that would move the same rows in another way.
-func (r *Reporter) checkMoves(s *startState) error {
-	for group, own := range r.program {
-		g := s.find(r.self.Version, group)
-		if g == nil || r.mayMove(group, s.peers) {
-			continue
-		}
-		for _, sub := range slices.Concat(own, g.Subscriptions) {
-			for _, h := range sub.Handlers {
-				if g.IsElsewhere(sub.Name, h) || slices.Contains(sub.Gathering, h.Name) {
-					return fmt.Errorf("handler %s of group %s joins or leaves an order while an instance of gocap 0.13.0 runs, which could change the order of its messages; "+
-						"upgrade gocap and change subscribe.OrderedWith or Sequential in separate rollouts, or stop the other instances first", h.Name, group)
-				}
-			}
-		}
-	}
-	return nil
-}
-
 // claim adds this instance's subscriptions to a definition, with the handlers that no instance runs in another.
 // It leaves a handler in a paused subscription, because the pause would not apply to its messages elsewhere.
 func (r *Reporter) claim(ctx context.Context, g *groupdef.Group, peers []operator.Instance) error {
-	if !r.mayMove(g.Name, peers) {
-		return nil
-	}
 	g.KeepOneHome()
 	staying := r.runningIn(g.Name, peers)
 	if len(r.handlersElsewhere(g)) > 0 {

@@ -13,7 +13,7 @@ import (
 
 // Only one definition of a name runs, so a second service with that name would stop the first one's schedule.
 // A metadata entry therefore lists the services that have declared each name. It is not part of State, because
-// it must be written before the instance has a lease, and because 0.13.0 drops the fields that it does not know.
+// it must be written before the instance has a lease, and because an older release drops the fields that it does not know.
 
 // claimKind is that of the entries. It and the JSON form of claim are a stored format.
 const claimKind = "schedule-claim"

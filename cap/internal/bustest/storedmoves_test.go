@@ -9,10 +9,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/message/ids"
 	"github.com/capbus/gocap/internal/message/wire"
-	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/internal/testkit/faultstore"
-	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -121,33 +119,4 @@ func TestRowsThatAreOlderThanAnyDefinitionGoFirst(t *testing.T) {
 			s.wantCalls(&m.handled, numbered("a", 0, 25)...)
 		})
 	}
-}
-
-func TestStartRefusesOnlyAMoveBesideTheLastRelease(t *testing.T) {
-	t.Parallel()
-	inService(t, func(s *service) {
-		var j journal
-		s.must(s.start(nil, subscribe.To("a", j.handle)).Stop(s.Context()))
-		reports := metadata.Open[operator.Instance](s.store, metadata.Instances)
-		old := operator.Instance{ID: "old", Version: "v1", Subscriptions: []operator.Subscription{{Group: "test", Name: "a", Handler: "a", Topic: "a", DefaultOrder: true}}}
-		s.must(reports.Put(s.Context(), old.ID, old, time.Hour))
-		joins := subscribe.To("a", j.handle, subscribe.OrderedWith("shared"))
-		bus, err := cap.New(cap.Options{Storage: s.store, Transport: s.queue, Registry: &subscribe.Registry{}, DefaultGroupName: "test", Subscriptions: []subscribe.Subscription{joins}})
-		s.must(err)
-		wantText(s, bus.Start(s.Context()), "in separate rollouts")
-
-		for _, subs := range [][]subscribe.Subscription{
-			{subscribe.To("a", j.handle)},
-			{subscribe.To("a", j.handle, subscribe.Ordered())},
-			{subscribe.To("a", j.handle, subscribe.Unordered())},
-			{subscribe.To("a", j.handle), subscribe.To("new", j.handle, subscribe.OrderedWith("new order"))},
-		} {
-			s.must(s.start(nil, subs...).Stop(s.Context()))
-		}
-		s.must(reports.Delete(s.Context(), old.ID))
-		s.start(nil, joins)
-		s.deliver("k", "a 1")
-		pass(time.Minute)
-		s.wantCalls(&j, "a 1")
-	})
 }

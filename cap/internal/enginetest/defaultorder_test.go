@@ -68,6 +68,30 @@ func TestDefaultOrderIsThatOfEachPublisher(t *testing.T) {
 	})
 }
 
+// Both publishers are in this program, and so have the same file name. The payment arrives before its order.
+func TestServicesWithoutANameAreTwoPublishers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := testrig.NewJournal()
+		r := testrig.Running(t, cap.Options{}, subscribe.To("placed", j.Handler), subscribe.To("paid", func(ctx context.Context, body string) error {
+			if len(j.All()) == 0 {
+				return errors.New("the order is missing")
+			}
+			return j.Handler(ctx, body)
+		}))
+		for _, topic := range []string{"paid", "placed"} {
+			publisher, err := cap.New(cap.Options{Storage: testrig.NewStore(), Transport: r.Options().Transport, Registry: &subscribe.Registry{}})
+			testrig.MustDo(t, err)
+			testrig.MustDo(t, publisher.Start(t.Context()))
+			testrig.MustDo(t, publisher.Publish(t.Context(), cap.NoTx, topic, topic, cap.WithKey("k")))
+			testrig.Elapse(time.Second / 2)
+			testrig.MustDo(t, publisher.Stop(t.Context()))
+		}
+		testrig.Elapse(2 * time.Minute)
+		j.Is(t, "placed", "paid")
+	})
+}
+
 // The handler is that of docs/batches.md.
 func TestBatchHandlerChargesEachOrderOfAKeyOnce(t *testing.T) {
 	t.Parallel()

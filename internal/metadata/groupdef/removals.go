@@ -15,7 +15,7 @@ import (
 // A removal leaves the bindings of a group as they are, because a publisher would otherwise keep the topic's messages,
 // and all later ones of their keys. The receivers drop those messages instead.
 //
-// The marks for that are entries of their own, because 0.13.0 drops the fields of a definition that it does not know.
+// The marks for that are entries of their own, because an older release drops the fields of a definition that it does not know.
 // A mark names one entry of Group.Former, with its time. So nobody has to delete it when the topic returns: if the
 // topic is then lost again, as in a rollback, it has a later entry without a mark, and its messages wait.
 

@@ -47,7 +47,7 @@ const (
 	pulsarTests   = "^TestPulsar|^Test(" + testsOfAllBrokers + ")$/pulsar"
 	rocketmqTests = "^Test(" + testsOfAllBrokers + ")$/rocketmq"
 	// pulsarTestsOfAllPackages are those of -pulsar.
-	pulsarTestsOfAllPackages = pulsarTests + "|^TestTorture$/pulsar|^TestUpgrade$/^0[.](4|13)[.]0$/pulsar"
+	pulsarTestsOfAllPackages = pulsarTests + "|^TestTorture$/pulsar|^TestUpgrade$/^0[.](4|14)[.]0$/pulsar"
 )
 
 // scaledTests run at full size without the race detector, and with it on the workloads of GOCAP_SMALL.
