@@ -88,5 +88,8 @@ func explain(err error, target reflect.Type) error {
 	if expected, ok := errors.AsType[expectedError](err); ok {
 		mismatch.Expected = string(expected)
 	}
+	if wrong, ok := errors.AsType[*json.SemanticError](err); ok && mismatch.Path == "" && mismatch.Type != nil {
+		mismatch.Expected += jsonbody.RawAdvice(wrong.JSONKind == '"', mismatch.Type)
+	}
 	return errors.New(mismatch.String())
 }

@@ -1,6 +1,7 @@
 package foreign
 
 import (
+	"encoding/json"
 	"reflect"
 	"strings"
 	"testing"
@@ -62,4 +63,50 @@ func TestInteropCodecRefusesFieldsInAnIgnoredMember(t *testing.T) {
 	}
 	const body = `{"payload":{"order_id":"7","amount_cents":500},"event_type":"paid"}`
 	wantUndecodable[payment](t, interopjson.Codec{}, body, `only in its member "payload"`)
+}
+
+func TestFormerValuesBesideOmittedZerosAreNoEnvelope(t *testing.T) {
+	t.Parallel()
+	type stock struct {
+		SKU                 string
+		Available, Reserved int
+	}
+	body := func(member string) string { return `{"sku":"lamp","` + member + `":{"available":3,"reserved":1}}` }
+	for _, codec := range []transport.Codec{transport.JSON, interopjson.Codec{}} {
+		for _, member := range []string{"previous", "before", "old"} {
+			if got, err := decodeAs[stock](codec, body(member)); err != nil || got != (stock{SKU: "lamp"}) {
+				t.Errorf("with %T and the member %s: got %+v and %v", codec, member, got, err)
+			}
+		}
+		for _, member := range []string{"after", "body", "Data", "Detail", "message", "PAYLOAD"} {
+			wantUndecodable[stock](t, codec, body(member), "only in its member")
+		}
+	}
+}
+
+func TestErrorForJSONThatIsEncodedTwiceNamesRawMessage(t *testing.T) {
+	t.Parallel()
+	type order struct{ ID int }
+	const encoded, advice = `{"ID":7}`, "json.RawMessage"
+	for _, codec := range []transport.Codec{transport.JSON, interopjson.Codec{}} {
+		for name, got := range map[string]string{
+			"published as []byte": handlerError[order](t, codec, []byte(encoded)),
+			"published as string": handlerError[*order](t, codec, encoded),
+			"handled as a map":    handlerError[map[string]int](t, codec, encoded),
+			"handled as []byte":   handlerError[[]byte](t, codec, order{7}),
+			"handled as string":   handlerError[string](t, codec, order{7}),
+		} {
+			if !strings.Contains(got, advice) {
+				t.Errorf("%s, with %T: the error is %q", name, codec, got)
+			}
+		}
+		if got := handlerError[order](t, codec, json.RawMessage(encoded)); got != "" {
+			t.Errorf("with %T, the advice ends in %q", codec, got)
+		}
+		for _, other := range []string{`{"ID":"seven"}`, `[7]`} {
+			if got := handlerError[order](t, codec, json.RawMessage(other)); got == "" || strings.Contains(got, advice) {
+				t.Errorf("with %T, the error for %s is %q", codec, other, got)
+			}
+		}
+	}
 }

@@ -190,3 +190,54 @@ func TestRenamedFieldOfASchedulesPayloadIsRefused(t *testing.T) {
 		}
 	})
 }
+
+// The first release has Note, the second removes it, and the third adds Coupon.
+func TestOmitemptyLetsJobsCrossThreeReleases(t *testing.T) {
+	t.Parallel()
+	type release struct {
+		job any
+		run func(*testing.T, transport.Codec, any) string
+	}
+	var first, firstAdvised, second, third, thirdAdvised release
+	{
+		type job struct{ Order, Note string }
+		first = release{job{"7", "a gift"}, handlerError[job]}
+	}
+	{
+		type job struct {
+			Order string
+			Note  string `json:",omitempty"`
+		}
+		firstAdvised = release{job{"7", "a gift"}, handlerError[job]}
+	}
+	{
+		type job struct{ Order string }
+		second = release{job{"7"}, handlerError[job]}
+	}
+	{
+		type job struct{ Order, Coupon string }
+		third = release{job{"7", "SPRING"}, handlerError[job]}
+	}
+	{
+		type job struct {
+			Order  string
+			Coupon string `json:",omitempty"`
+		}
+		thirdAdvised = release{job{"7", "SPRING"}, handlerError[job]}
+	}
+	for _, codec := range []transport.Codec{transport.JSON, interopjson.Codec{}} {
+		if got := third.run(t, codec, first.job); !strings.Contains(got, "give Coupon omitempty") {
+			t.Errorf("with %T, the third release fails with %q", codec, got)
+		}
+		if got := first.run(t, codec, thirdAdvised.job); !strings.Contains(got, "give Note omitempty") {
+			t.Errorf("with %T, a rollback to the first release fails with %q", codec, got)
+		}
+		for _, reader := range []release{firstAdvised, second, thirdAdvised} {
+			for _, writer := range []release{first, firstAdvised, second, third, thirdAdvised} {
+				if got := reader.run(t, codec, writer.job); got != "" {
+					t.Errorf("with %T, the release of %+v fails for %+v: %s", codec, reader.job, writer.job, got)
+				}
+			}
+		}
+	}
+}

@@ -116,3 +116,14 @@ func fieldNamed(fields []Field, name string) (Field, bool) {
 	}
 	return Field{}, false
 }
+
+// RawAdvice returns the end of the error for a whole body that does not decode into t, if publisher or handler
+// may have used a string or a []byte for encoded JSON. Both travel as a JSON string.
+func RawAdvice(bodyIsString bool, t reflect.Type) string {
+	t = Indirect(t)
+	takesString := t.Kind() == reflect.String || t == reflect.TypeFor[[]byte]()
+	if bodyIsString == takesString || DecodesItself(t) {
+		return ""
+	}
+	return "; publish and handle JSON that is already encoded as json.RawMessage"
+}

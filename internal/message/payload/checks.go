@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/capbus/gocap/internal/message/jsonbody"
 	"github.com/capbus/gocap/internal/message/msgtype"
@@ -48,7 +49,13 @@ func (d *Decoder) checkNames(m *transport.Message, body []byte) error {
 // is often omitted from a body that also has it in a related object.
 const minWrapped = 2
 
-// checkWrapped refuses a body that has the missing required fields in a member that the struct ignores.
+// isEnvelopeMember reports whether envelopes usually have their content under a name. Any other member
+// is a related object, or has the former values of fields that are now zero and omitted.
+func isEnvelopeMember(name string) bool {
+	return slices.Contains([]string{"after", "body", "data", "detail", "message", "payload"}, strings.ToLower(name))
+}
+
+// checkWrapped refuses a body that has the missing required fields in an envelope's content, which the struct ignores.
 // decoded is the struct that the body has filled.
 func (s *shape) checkWrapped(body []byte, decoded reflect.Value) error {
 	var lacked []string
@@ -65,7 +72,7 @@ func (s *shape) checkWrapped(body []byte, decoded reflect.Value) error {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		if !s.has(name) && len(s.lackedBy(jsonbody.Members(members[name]), lacked)) == 0 {
+		if isEnvelopeMember(name) && !s.has(name) && len(s.lackedBy(jsonbody.Members(members[name]), lacked)) == 0 {
 			return fmt.Errorf("it has the fields %q only in its member %.100q; take a struct with a field for that member, "+
 				"or give those fields omitempty if they are optional", lacked, name)
 		}
