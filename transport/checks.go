@@ -46,6 +46,16 @@ type Findings struct {
 	// Settings are those of the Risks that describe the broker's configuration, and not something
 	// that is going wrong now. They become Health.Settings.
 	Settings []string
+	// Details says how some of the Settings are logged, by their text.
+	Details map[string]Setting
 	// Progress are those of the Risks that describe a planned change. They are logged at the level Info.
 	Progress []string
+}
+
+// Setting says how a bus logs one of Findings.Settings. By default, each text is a warning of its own.
+type Setting struct {
+	// Name is equal for the texts that describe the same setting of different topics or queues. Only the first is logged.
+	Name string
+	// Accepted means that the transport's configuration allows the risk, as with AllowLoss. It is logged at the level Info.
+	Accepted bool
 }

@@ -3,6 +3,7 @@ package cutover
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -26,7 +27,9 @@ func (t *Transport) Audit(ctx context.Context) (all transport.Findings) {
 	}
 	found[2] = t.progress(ctx)
 	audits.Wait()
+	all.Details = map[string]transport.Setting{}
 	for _, f := range found {
+		maps.Copy(all.Details, f.Details)
 		all.Risks = append(all.Risks, f.Risks...)
 		all.Losses = append(all.Losses, f.Losses...)
 		all.Settings = append(all.Settings, f.Settings...)

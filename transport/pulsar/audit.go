@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -161,7 +162,7 @@ func (s *shared) inspect(ctx context.Context) ([]string, error) {
 	}
 	var expiration int
 	err := s.admin.do(ctx, http.MethodGet, "namespaces/"+s.cfg.Namespace+"/subscriptionExpirationTime", &expiration)
-	risks := a.risks()
+	risks := a.risks(s.cfg.AllowLoss)
 	if expiration > 0 {
 		risks = append(risks, fmt.Sprintf("the namespace deletes a subscription with its backlog after %d minutes without a consumer", expiration))
 	}
@@ -198,7 +199,7 @@ func (s *shared) inspectTopic(ctx context.Context, topic string) error {
 }
 
 // risks lists each risk once, with the topics that have it.
-func (a *audit) risks() (all []string) {
+func (a *audit) risks(allowLoss bool) (all []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	topics := map[string][]string{}
@@ -212,7 +213,8 @@ func (a *audit) risks() (all []string) {
 		if more := len(topics[risk]) - 1; more > 0 {
 			where += fmt.Sprintf(" and %d more", more)
 		}
-		all = append(all, risk+" ("+where+")")
+		setting := transport.Setting{Name: risk, Accepted: allowLoss && strings.Contains(risk, dropsUnread)}
+		all = append(all, a.auditor.Setting(risk+" ("+where+")", setting))
 	}
 	return all
 }

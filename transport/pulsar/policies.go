@@ -9,8 +9,11 @@ import (
 )
 
 const (
-	sizeQuotaRisk = "a backlog quota drops unread messages beyond %d bytes"
-	ageQuotaRisk  = "a backlog quota drops unread messages after %d s"
+	// dropsUnread is part of each risk that Config.AllowLoss accepts.
+	dropsUnread   = " drops unread messages "
+	ttlRisk       = "a message TTL" + dropsUnread + "after %d s"
+	sizeQuotaRisk = "a backlog quota" + dropsUnread + "beyond %d bytes"
+	ageQuotaRisk  = "a backlog quota" + dropsUnread + "after %d s"
 )
 
 var errDropsUnread = errors.New("remove the TTL with pulsar-admin namespaces set-message-ttl --messageTTL 0, " +
@@ -59,7 +62,7 @@ func (a *admin) droppingPolicies(ctx context.Context, topic string) (drops []str
 	}
 	const evicts = "consumer_backlog_eviction"
 	if ttl > 0 {
-		drops = append(drops, fmt.Sprintf("a message TTL drops unread messages after %d s", ttl))
+		drops = append(drops, fmt.Sprintf(ttlRisk, ttl))
 	}
 	if size := quotas["destination_storage"]; size.Policy == evicts && size.LimitSize >= 0 {
 		drops = append(drops, fmt.Sprintf(sizeQuotaRisk, size.LimitSize))

@@ -92,7 +92,7 @@ func (t *Transport) inspectBrokers(ctx context.Context) (found brokerFindings, _
 		if limit, err := strconv.ParseInt(settings["maxMessageSize"], 10, 32); err == nil && limit > 0 {
 			limits = append(limits, limit)
 		}
-		found.risks = append(found.risks, unsafeSettings(b, settings)...)
+		found.risks = append(found.risks, t.unsafeSettings(b, settings)...)
 		if losesInPowerFailure(b, settings) {
 			found.unflushed = append(found.unflushed, b.Name)
 		}
@@ -121,15 +121,19 @@ func waitsForReplica(settings map[string]string) bool {
 	return settings["brokerRole"] == "SYNC_MASTER" && (settings["inSyncReplicas"] != "1" || byController)
 }
 
-func unsafeSettings(b remoting.Broker, settings map[string]string) (risks []string) {
-	add := func(text string) { risks = append(risks, "RocketMQ broker "+b.Name+" "+text) }
+func (t *Transport) unsafeSettings(b remoting.Broker, settings map[string]string) (risks []string) {
+	note := func(text string, accepted bool) {
+		risks = append(risks, t.auditor.Setting("RocketMQ broker "+b.Name+" "+text, transport.Setting{Name: text, Accepted: accepted}))
+	}
+	add := func(text string) { note(text, false) }
+	lossy := func(text string) { note(text, t.cfg.AllowLoss) }
 	if settings["flushDiskType"] != "SYNC_FLUSH" {
-		add("confirms messages before they are on disk, so a power failure loses some; set flushDiskType=SYNC_FLUSH")
+		lossy("confirms messages before they are on disk, so a power failure loses some; set flushDiskType=SYNC_FLUSH")
 	}
 	if b.Replicas == 0 {
-		add("has no replica, so the loss of its disk loses messages")
+		lossy("has no replica, so the loss of its disk loses messages")
 	} else if !waitsForReplica(settings) {
-		add("confirms messages before a replica has them; set brokerRole=SYNC_MASTER, and on RocketMQ 5 also inSyncReplicas=2")
+		lossy("confirms messages before a replica has them; set brokerRole=SYNC_MASTER, and on RocketMQ 5 also inSyncReplicas=2")
 	}
 	if hours, err := strconv.Atoi(settings["fileReservedTime"]); err == nil && hours < safeRetentionHours {
 		add(fmt.Sprintf("deletes messages after %d hours, even unread ones; raise fileReservedTime to %d or more", hours, safeRetentionHours))

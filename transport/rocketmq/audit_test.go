@@ -23,7 +23,7 @@ func TestOnlyReplicationThatWaitsIsSafe(t *testing.T) {
 			name, value, _ := strings.Cut(setting, "=")
 			settings[name] = value
 		}
-		if risks := unsafeSettings(remoting.Broker{Replicas: 1}, settings); (len(risks) == 0) != safe {
+		if risks := New(Config{}).unsafeSettings(remoting.Broker{Replicas: 1}, settings); (len(risks) == 0) != safe {
 			t.Errorf("%s has the risks %q", text, risks)
 		}
 		if losesInPowerFailure(remoting.Broker{}, settings) {

@@ -98,17 +98,20 @@ func (t *Transport) queueRisks(name string, attributes map[string]string) (risks
 	add := func(format string, args ...any) {
 		risks = append(risks, "the queue "+name+" "+fmt.Sprintf(format, args...))
 	}
+	addSetting := func(text string) {
+		risks = append(risks, t.auditor.Setting("the queue "+name+" "+text, transport.Setting{Name: text}))
+	}
 	if seconds, err := strconv.Atoi(attributes["MessageRetentionPeriod"]); err == nil {
 		if retention := time.Duration(seconds) * time.Second; retention < maxRetention {
-			add("drops messages that wait for %s; raise its MessageRetentionPeriod to 14 days", retention)
+			addSetting(fmt.Sprintf("drops messages that wait for %s; raise its MessageRetentionPeriod to 14 days", retention))
 		} else {
-			add("drops messages that wait for 14 days, the longest retention of SQS")
+			addSetting("drops messages that wait for 14 days, the longest retention of SQS")
 		}
 	}
 	if policy := attributes["RedrivePolicy"]; policy != "" {
-		add("moves messages away after repeated deliveries, which a database outage can cause; remove its RedrivePolicy %s", policy)
+		addSetting("moves messages away after repeated deliveries, which a database outage can cause; remove its RedrivePolicy " + policy)
 	}
-	risks = t.auditor.Settings(risks...) // the others lose messages without an outage
+	// The others lose messages without an outage.
 	if size, err := strconv.Atoi(attributes["MaximumMessageSize"]); err == nil && size < maxQueueBytes {
 		add("may miss messages that exceed %d bytes with their envelope, which SNS confirms; raise its MaximumMessageSize to %d", size, maxQueueBytes)
 	}

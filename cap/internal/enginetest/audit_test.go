@@ -163,3 +163,24 @@ func TestLossThatHealthFindsIsReportedBeforeTheNextAudit(t *testing.T) {
 		}
 	})
 }
+
+func TestASettingIsLoggedOnceForAllItsQueues(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log testrig.LockedBuffer
+		var audits atomic.Int64
+		r := testrig.Running(t, cap.Options{Logger: log.Logger(), Transport: auditedQueue{testrig.NewQueue(), func(context.Context) transport.Findings {
+			found := transport.Findings{Details: map[string]transport.Setting{}}
+			for _, text := range testrig.Names("a short retention of queue ", int(audits.Add(1))) {
+				found.Risks = append(found.Risks, text)
+				found.Details[text] = transport.Setting{Name: "retention"}
+			}
+			found.Settings = found.Risks
+			return found
+		}}})
+		testrig.Elapse(3 * time.Hour)
+		if listed := r.Health(t.Context()).Settings; len(listed) < 9 || strings.Count(log.String(), "short retention") != 1 {
+			t.Errorf("Health lists %d settings, and the log is %s", len(listed), log.String())
+		}
+	})
+}

@@ -32,7 +32,7 @@ type Auditor struct {
 	risks     []string
 	inspected time.Time
 	exceeded  time.Duration // the time limit of the last inspection, if it has reached it
-	settings  sync.Map      // the texts that Settings has marked
+	settings  sync.Map      // the transport.Setting of each text that Setting or Settings has marked
 }
 
 type loss struct {
@@ -84,10 +84,11 @@ func (a *Auditor) Audit(ctx context.Context, inspect func(context.Context) ([]st
 	losses := a.Losses()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	found := transport.Findings{Risks: slices.Clone(a.risks), Losses: losses}
+	found := transport.Findings{Risks: slices.Clone(a.risks), Losses: losses, Details: map[string]transport.Setting{}}
 	for _, risk := range a.risks {
-		if _, ok := a.settings.Load(risk); ok {
+		if setting, ok := a.settings.Load(risk); ok {
 			found.Settings = append(found.Settings, risk)
+			found.Details[risk] = setting.(transport.Setting)
 		}
 	}
 	return found
@@ -112,9 +113,15 @@ func (a *Auditor) Losses() []string {
 // Settings marks risks of an inspection as transport.Findings.Settings, and returns them.
 func (a *Auditor) Settings(risks ...string) []string {
 	for _, risk := range risks {
-		a.settings.Store(risk, nil)
+		a.settings.LoadOrStore(risk, transport.Setting{})
 	}
 	return risks
+}
+
+// Setting is Settings for one risk with its details.
+func (a *Auditor) Setting(risk string, details transport.Setting) string {
+	a.settings.Store(risk, details)
+	return risk
 }
 
 func (a *Auditor) refresh(ctx context.Context, limit time.Duration, inspect func(context.Context) ([]string, error)) {
