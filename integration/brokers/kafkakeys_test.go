@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/cap"
@@ -175,6 +176,7 @@ func TestKafkaAdoptedTopicsUseAddedPartitions(t *testing.T) {
 func TestKafkaKeysWaitForTheConfiguredPartitions(t *testing.T) {
 	t.Parallel()
 	g := newGrowingTopic(t)
+	declare(t, closing(t, kafka.New(g.cfg)), "g", "order.placed")
 	g.cfg.KeyPartitions = map[string]int32{g.name: 3}
 	tr := closing(t, kafka.New(g.cfg))
 	keyed := kafkaRun("k")[:1]
@@ -183,4 +185,27 @@ func TestKafkaKeysWaitForTheConfiguredPartitions(t *testing.T) {
 	}
 	kafkatopic.Grow(t, g.cfg.Brokers, g.name, 3)
 	harness.Must(t, tr.Send(t.Context(), keyed)[0])
+}
+
+func TestKafkaCreatesEnoughPartitionsForTheKeys(t *testing.T) {
+	t.Parallel()
+	for _, creator := range []string{"publisher", "subscriber"} {
+		g := newGrowingTopic(t)
+		g.cfg.KeyPartitions = map[string]int32{g.name: 12}
+		tr := closing(t, kafka.New(g.cfg))
+		if creator == "subscriber" {
+			declare(t, tr, "g", "order.paid", "order.placed")
+		} else {
+			send(t, tr, "order.paid", "paid")
+		}
+		if last := lastPartition(g.publish(1)); last < 6 {
+			t.Errorf("if the %s creates the topic, the keys end at partition %d", creator, last)
+		}
+		other := g.cfg.Prefix + "order.paid"
+		topics, err := kadm.NewClient(kafkaClient(t, g.cfg.Brokers)).ListTopics(t.Context(), g.name, other)
+		harness.Must(t, err)
+		if keyed, plain := len(topics[g.name].Partitions), len(topics[other].Partitions); keyed != 12 || plain != int(g.cfg.Partitions) {
+			t.Errorf("the %s has created %d and %d partitions", creator, keyed, plain)
+		}
+	}
 }

@@ -9,6 +9,9 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/kafkatopic"
@@ -153,4 +156,15 @@ func TestKafkaReportsATruncationThatAlsoTakesBackTheCommits(t *testing.T) {
 	stoppedBus = stopped.start(t)
 	wantReason(t, stoppedBus, "truncated partition 0 of topic stopped.order.placed")
 	stopped.seen.WaitFor(t, harness.PublishRange(t, stoppedBus, "order.placed", 20, 21))
+}
+
+func TestKafkaWithOneReplicaWorksWithoutDescribeConfigs(t *testing.T) {
+	t.Parallel()
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.DescribeConfigs.Int16(), -1)
+	addr := startKafka(t, kfake.MaxVersions(versions)).ListenAddrs()[0]
+	bus, seen := listen(t, closing(t, kafka.New(kafka.Config{Brokers: addr})), "order.placed")
+	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 3))
+	wantHealthy(t, bus)
+	wantNote(t, bus, "could not be checked")
 }

@@ -18,13 +18,17 @@ type findings map[string][]string
 
 func (f findings) add(text, topic string) { f[text] = append(f[text], topic) }
 
+func (f findings) sentence(text string) string {
+	which := slices.Min(f[text])
+	if more := len(f[text]) - 1; more > 0 {
+		which += fmt.Sprintf(" and %d more", more)
+	}
+	return fmt.Sprintf("%s (topic %s)", text, which)
+}
+
 func (f findings) sentences() (all []string) {
-	for text, topics := range f {
-		which := slices.Min(topics)
-		if len(topics) > 1 {
-			which += fmt.Sprintf(" and %d more", len(topics)-1)
-		}
-		all = append(all, fmt.Sprintf("%s (topic %s)", text, which))
+	for text := range f {
+		all = append(all, f.sentence(text))
 	}
 	slices.Sort(all)
 	return all
@@ -90,10 +94,18 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 			}
 		}
 	}
-	return t.auditor.Settings(risks.sentences()...), cmp.Or(err, describeErr, settingsErr)
+	for text := range risks {
+		lossy := strings.HasSuffix(text, oneCopy) || strings.HasSuffix(text, lossyFailover)
+		t.auditor.Setting(risks.sentence(text), transport.Setting{Name: text, Accepted: lossy && t.cfg.AllowLoss})
+	}
+	return risks.sentences(), cmp.Or(err, describeErr, settingsErr)
 }
 
-const oneCopy = "the failure of one Kafka broker can lose confirmed messages"
+// The effects that Config.AllowLoss accepts.
+const (
+	oneCopy       = "the failure of one Kafka broker can lose confirmed messages"
+	lossyFailover = "a Kafka failover can lose confirmed messages"
+)
 
 // risks describes how a topic setting can lose, repeat or refuse messages.
 func (t *Transport) risks(name, value string, replicas int) (effects []string) {
@@ -108,7 +120,7 @@ func (t *Transport) risks(name, value string, replicas int) (effects []string) {
 		add(number == 1, oneCopy)
 		add(number > int64(replicas), fmt.Sprintf("which exceeds the replication factor %d, Kafka confirms fewer copies or refuses all messages", replicas))
 	case uncleanElection:
-		add(value == "true", "a Kafka failover can lose confirmed messages")
+		add(value == "true", lossyFailover)
 	case "cleanup.policy":
 		add(strings.Contains(value, "compact"), "Kafka keeps only the latest message of each key, and refuses messages without one")
 	case "retention.ms", "retention.bytes":

@@ -28,7 +28,7 @@ func (t *Transport) unflushedTopics(ctx context.Context, topics []topicInfo) ([]
 		return nil, nil
 	}
 	settings, err := t.settings(ctx, kmsg.ConfigResourceTypeTopic, names, []string{flushMessages})
-	if err != nil && !needsOperator(err) {
+	if err != nil && !needsOperator(err) && !t.lacksRequest(ctx, kmsg.DescribeConfigs) {
 		return nil, fmt.Errorf("read the setting %s: %w", flushMessages, err)
 	}
 	slices.Sort(names)

@@ -105,7 +105,7 @@ func safeConfigs(replicas int16, defaults map[string]kadm.Config) map[string]str
 
 // requestTopics lets Config.TopicConfigs override the settings of r.
 func (t *Transport) requestTopics(ctx context.Context, request topicRequest, r replication, names []string) (kadm.CreateTopicResponses, error) {
-	partitions := t.cfg.Partitions
+	partitions := t.cfg.partitionsOf(names[0])
 	own := t.cfg.TopicConfigs
 	if names[0] == t.patternsTopic() { // which is always created alone
 		partitions = 1
