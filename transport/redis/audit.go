@@ -25,7 +25,7 @@ func (t *Transport) inspect(ctx context.Context) ([]string, error) {
 	var denied []string
 	for _, part := range t.withParts() {
 		denied = append(denied, streamsOf(&part.denied, "")...)
-		err = cmp.Or(part.maintainGroup(ctx, ""), err)
+		err = cmp.Or(part.maintainGroup(ctx, "", hasCapacity), err)
 	}
 	if denied = broker.Union(denied, nil); len(denied) > 0 {
 		risks = append(risks, fmt.Sprintf("%d subscribed streams are skipped because the Redis user may not read them, among them %s",
@@ -43,19 +43,22 @@ func (t *Transport) unsafeSettings(ctx context.Context) (risks []string, _ error
 		return nil, err
 	}
 	t.readSizeLimit(ctx)
+	_, _ = t.quorum(ctx) // so that an instance that has sent nothing also recognizes a promotion
 	if risk := t.replicationRisk(info); risk != "" {
-		risks = append(risks, risk)
+		risks = append(risks, t.auditor.Setting(risk, transport.Setting{Accepted: t.quorumSize(info.onlineReplicas()) == 0}))
 	}
 	node, err := t.primary(ctx)
 	if err != nil {
 		return risks, err
 	}
 	shown, err := readSettings(ctx, node, info)
+	lossy := transport.Setting{Accepted: t.cfg.AllowLoss}
 	for _, r := range shown.unmet() {
-		risks = append(risks, fmt.Sprintf("Redis can lose confirmed messages with %s %s; set it to %s", r.name, shown[r.name], r.safe[0]))
+		risk := fmt.Sprintf("Redis can lose confirmed messages with %s %s; set it to %s", r.name, shown[r.name], r.safe[0])
+		risks = append(risks, t.auditor.Setting(risk, lossy))
 	}
 	if err == nil && shown[appendFsync] == "" {
-		risks = append(risks, "Redis denies CONFIG GET, so it is unknown whether appendfsync is always")
+		risks = append(risks, t.auditor.Setting("Redis denies CONFIG GET, so it is unknown whether appendfsync is always", lossy))
 	}
 	return risks, err
 }

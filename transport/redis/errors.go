@@ -31,7 +31,7 @@ func refusalOf(err error) (refusal, bool) {
 	const migrating = "the hash slot is migrating; if that persists, complete the resharding"
 	const quota = "raise the limits of the hosted server's plan"
 	for _, r := range []refusal{
-		{code: "OOM", transient: true, perKey: true, remedy: "raise maxmemory, or lower Config.Retention"},
+		{code: "OOM", transient: true, perKey: true, remedy: "raise maxmemory, or look for a stopped or retired group with XINFO GROUPS; see docs/redis.md#a-full-server"},
 		{code: "NOREPLICAS", transient: true, remedy: "connect a replica, or lower min-replicas-to-write"},
 		{code: "max number of clients", transient: true, remedy: "raise maxclients"},
 		{code: "max requests limit exceeded", transient: true, remedy: quota},

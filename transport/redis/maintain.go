@@ -1,8 +1,10 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -12,8 +14,8 @@ import (
 
 // maintainGroup trims the streams of a declared group or, given "", of all, and reports entries
 // that something else has deleted too early.
-func (t *Transport) maintainGroup(ctx context.Context, group string) error {
-	retention := t.cfg.Retention.Milliseconds()
+func (t *Transport) maintainGroup(ctx context.Context, group string, memory memoryState) error {
+	retention := cmp.Or(t.cfg.Retention, defaultRetention).Milliseconds()
 	if t.cfg.Retention < 0 {
 		retention = -1
 	}
@@ -31,12 +33,16 @@ func (t *Transport) maintainGroup(ctx context.Context, group string) error {
 				retentions[i] = -1
 			}
 		}
-		reply, err := t.eval(ctx, t.client, t.scripts.maintain, append([]string{t.deletedKey()}, streams...), retentions...).Slice()
+		reply, err := t.eval(ctx, t.client, t.scripts.maintain, append([]string{t.deletedKey()}, streams...), append(retentions, memory == full)...).Slice()
 		if err != nil {
 			return fmt.Errorf("trim streams: %w", err)
 		}
 		t.reportLosses(ctx, reply)
 		t.noteShared(ctx, item[[]any](reply, 1))
+		if early := item[int64](reply, 2); early > 0 {
+			t.cfg.Logger.WarnContext(ctx, "Redis is full, so entries that every group has acknowledged were deleted early; raise maxmemory",
+				slog.String("group", group), slog.Int64("entries", early))
+		}
 	}
 	return nil
 }

@@ -46,11 +46,12 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 }
 
 func (r *reader) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) error {
+	memory := r.watchMemory(ctx)
 	receiver := broker.Receiver[record]{
 		Fetch: r.fetch, Decode: r.decode, Ack: r.ack,
 		Renew:            func(ctx context.Context, held []record) error { return r.setIdle(ctx, held, 0) },
 		RenewInterval:    r.cfg.Lease / 3,
-		Maintain:         func(ctx context.Context) error { return r.maintainGroup(ctx, r.src.Group) },
+		Maintain:         func(ctx context.Context) error { return r.maintainGroup(ctx, r.src.Group, memory.state(ctx)) },
 		MaintainInterval: maintenanceIntervals * r.cfg.RefreshInterval,
 		Release:          func(ctx context.Context, held []record) { _ = r.setIdle(ctx, held, r.cfg.Lease) },
 	}

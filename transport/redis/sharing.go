@@ -53,7 +53,7 @@ func (r *reader) stranded(ctx context.Context, held []record) []record {
 	if !r.cfg.DotNetCAP && !r.isShared(r.src.Group) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_ = r.maintainGroup(ctx, r.src.Group)
+		_ = r.maintainGroup(ctx, r.src.Group, hasCapacity)
 		if !r.isShared(r.src.Group) { // CAP may just have joined
 			return nil
 		}

@@ -1,16 +1,18 @@
--- Trims streams and removes idle consumers. Returns the losses, and the groups in which CAP has
--- read within the last hour. Its consumer has the name of the group.
+-- Trims streams and removes idle consumers. Returns the losses, the groups in which CAP has read
+-- within the last hour, and the number of entries that were deleted early. CAP's consumer has the name of the group.
 -- KEYS: the hash of streams.lua, and the streams.
--- ARGV: for each stream the retention in milliseconds, negative to keep everything.
-local now, shared = redis.call('TIME'), {}
+-- ARGV: for each stream the retention in milliseconds, negative to keep everything. Then 1 if the server is full.
+local now, shared, early = redis.call('TIME'), {}, 0
+local full = ARGV[#KEYS] == '1'
 
 for i = 2, #KEYS do
   local stream, retention = KEYS[i], tonumber(ARGV[i - 1])
   local keepFrom = string.format('%.0f-0', math.max(0, now[1] * 1000 + math.floor(now[2] / 1000) - retention))
+  local neededFrom
   local info, groups = inspect(stream)
   for _, group in ipairs(groups or {}) do
-    if before(group['last-delivered-id'], keepFrom) then keepFrom = group['last-delivered-id'] end
-    if group.oldest and before(group.oldest, keepFrom) then keepFrom = group.oldest end
+    if not neededFrom or before(group['last-delivered-id'], neededFrom) then neededFrom = group['last-delivered-id'] end
+    if group.oldest and before(group.oldest, neededFrom) then neededFrom = group.oldest end
 
     for _, item in ipairs(redis.call('XINFO', 'CONSUMERS', stream, group.name)) do
       local consumer = fields(item)
@@ -21,9 +23,14 @@ for i = 2, #KEYS do
       end
     end
   end
-  if info and retention >= 0 and #groups > 0 and before(info.first, keepFrom) then
-    local trimmed = redis.call('XTRIM', stream, 'MINID', keepFrom)
+  if neededFrom and retention >= 0 then
+    if before(neededFrom, keepFrom) then keepFrom = neededFrom end
+    local trimmed = before(info.first, keepFrom) and redis.call('XTRIM', stream, 'MINID', keepFrom) or 0
+    if full and before(info.first, neededFrom) then -- at most the older half, and more if the server stays full
+      local dropped = redis.call('XTRIM', stream, 'MINID', '~', neededFrom, 'LIMIT', math.ceil(info.length / 2))
+      trimmed, early = trimmed + dropped, early + dropped
+    end
     if trimmed > 0 then redis.call('HSET', KEYS[1], stream, info.deleted + trimmed) end
   end
 end
-return {losses, shared}
+return {losses, shared, early}
