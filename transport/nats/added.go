@@ -3,6 +3,7 @@ package nats
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -55,8 +56,26 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 	}
 	state.Pass.Number++
 	state.Acked = min(state.Acked, start)
-	state.Checked = min(state.Checked, start)
+	if !g.mayExpire(state, previous, missed, stream.CachedInfo().Config) {
+		state.Checked = min(state.Checked, start)
+	}
 	return nil
+}
+
+// mayExpire reports whether the stream's limits may delete the stored messages of the missed patterns without a loss.
+// The oldest are always about to go, and no subscription has waited for those of a topic that is only now added.
+func (g *group) mayExpire(state, previous *groupState, missed []string, stream jetstream.StreamConfig) bool {
+	allAdded := len(without(missed, previous.Patterns)) == len(missed)
+	inherited := len(state.Handover.positions(g.filters(missed...)...)) > 0
+	return allAdded && !inherited && (stream.MaxAge > 0 || discardsOld(stream))
+}
+
+// logRereading explains the delay of a pass that begins before the group's position.
+func (g *group) logRereading(ctx context.Context, state *groupState) {
+	if furthest := state.Pass.furthest(); furthest > state.Acked {
+		g.cfg.Logger.InfoContext(ctx, "the group reads the stream again for the stored messages of an added topic, and skips what it has handled; new messages wait meanwhile",
+			slog.String("group", g.name), slog.String("stream", g.cfg.Stream), slog.Uint64("from", state.Acked+1), slog.Uint64("to", furthest))
+	}
 }
 
 // startOnStreamOfOthers returns the sequence after which a new pass reads the missed patterns. An added one starts at the

@@ -45,16 +45,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 			risks = append(risks, "NATS stream "+cfg.Name+" "+text)
 		}
 	}
-	risk(cfg.Storage == jetstream.MemoryStorage, "has memory storage, so a restart loses its messages")
-	risk(cfg.PersistMode == jetstream.AsyncPersistMode, "has persist_mode async, so a crash loses the latest messages")
-	risk(cfg.Replicas < 2, "has one replica, so a power failure can lose the latest messages unless the server has sync_interval: always")
-	risk(cfg.Replicas == 2, "has two replicas, so it stops while either node is down; give it three")
-	risk(cfg.Retention == jetstream.InterestPolicy, "has interest retention, which discards messages that have no consumer yet")
-	risk(cfg.MaxAge > 0, "deletes messages after max_age "+cfg.MaxAge.String()+", even if they are unread")
-	risk(cfg.Discard == jetstream.DiscardOld && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0) || cfg.MaxMsgsPerSubject > 0 && !cfg.DiscardNewPerSubject,
-		"deletes unread messages when it reaches a limit; set its discard policy to new")
-	risk(cfg.Replicas > 1 && cfg.MaxBytes <= 0, "has no max_bytes, and a cluster node that reaches max_file_store stops serving it; see Config.MaxBytes")
-	risks = t.auditor.Settings(risks...)
+	risks = t.unsafeSettings(cfg)
 	risk(cfg.MaxBytes > 0 && float64(stream.CachedInfo().State.Bytes) > 0.9*float64(cfg.MaxBytes),
 		"is nearly full; messages of stopped groups, and of subjects that no group reads, stay until an operator purges them")
 	risk(t.cfg.AllowAtomic && !safeForBatches(&cfg),
@@ -88,6 +79,31 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		risk(back, "is also read through consumer "+t.cfg.Consumers[g.name]+", which group "+g.name+" has replaced, so both handle each message; stop one of them")
 	}
 	return slices.Compact(risks), nil
+}
+
+// unsafeSettings describes how a stream can lose messages, or stop.
+func (t *Transport) unsafeSettings(cfg jetstream.StreamConfig) (risks []string) {
+	add := func(present, accepted bool, text string) {
+		if present {
+			risks = append(risks, t.auditor.Setting("NATS stream "+cfg.Name+" "+text, transport.Setting{Name: text, Accepted: accepted}))
+		}
+	}
+	lossy := func(present bool, text string) { add(present, t.cfg.AllowLoss, text) }
+	risk := func(present bool, text string) { add(present, false, text) }
+	lossy(cfg.Storage == jetstream.MemoryStorage, "has memory storage, so a restart loses its messages")
+	lossy(cfg.PersistMode == jetstream.AsyncPersistMode, "has persist_mode async, so a crash loses the latest messages")
+	lossy(cfg.Replicas < 2, "has one replica, so a power failure can lose the latest messages unless the server has sync_interval: always")
+	risk(cfg.Replicas == 2, "has two replicas, so it stops while either node is down; give it three")
+	risk(cfg.Retention == jetstream.InterestPolicy, "has interest retention, which discards messages that have no consumer yet")
+	risk(cfg.MaxAge > 0, "deletes messages after max_age "+cfg.MaxAge.String()+", even if they are unread")
+	risk(discardsOld(cfg), "deletes unread messages when it reaches a limit; set its discard policy to new")
+	risk(cfg.Replicas > 1 && cfg.MaxBytes <= 0, "has no max_bytes, and a cluster node that reaches max_file_store stops serving it; see Config.MaxBytes")
+	return risks
+}
+
+// discardsOld reports whether a stream deletes its oldest messages for new ones.
+func discardsOld(cfg jetstream.StreamConfig) bool {
+	return cfg.Discard == jetstream.DiscardOld && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0) || cfg.MaxMsgsPerSubject > 0 && !cfg.DiscardNewPerSubject
 }
 
 // isMisspelled reports a subject that NATS takes literally, although it looks like a pattern or a list.
