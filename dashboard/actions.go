@@ -97,13 +97,7 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	case a == operator.ActionRestoreWorkers:
 		result, err = op.RestoreWorkers(ctx, r.subscription())
 	case a == operator.ActionEdit:
-		s := d.applyEdit(ctx, r, op)
-		if s.running {
-			return d.showResult(ctx, r, s.result)
-		}
-		result = s.result
-		err = s.err
-		next = r.link("message", "box", operator.Received.String(), "id", id)
+		return d.applyEdit(ctx, r, op)
 	case a == operator.ActionResume:
 		result, err = op.Resume(ctx, group)
 	case a == operator.ActionRetrySaga:

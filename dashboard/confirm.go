@@ -38,7 +38,7 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	if r.action() == operator.ActionRunSchedule {
 		return render(d, r, "runschedule", r.schedule())
 	}
-	if r.action() == operator.ActionPauseSubscription {
+	if r.action() == operator.ActionPauseSubscription || r.action() == operator.ActionPause {
 		return d.confirmPause(ctx, r)
 	}
 	if r.action() == operator.ActionRemoveSubscription {

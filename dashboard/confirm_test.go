@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -102,7 +103,9 @@ func TestAnOvertakenMessageNeedsItsOwnConfirmation(t *testing.T) {
 				edit := "id=" + failed[1].ID + "&digest=" + failed[1].BodyDigest()
 				s.open(http.MethodPost, "edit?text=4&"+edit, checkbox, "a later message with its key has succeeded", later)
 				apply := "apply?action=edit&body=" + base64.RawURLEncoding.EncodeToString([]byte("4")) + "&" + edit
-				s.open(http.MethodPost, apply, leftOut+"1")
+				if w := s.do("ops", http.MethodPost, apply); w.Code != http.StatusConflict || !strings.Contains(w.Body.String(), "a later message with its key has succeeded") {
+					s.Errorf("an edit without the confirmation gives %d: %s", w.Code, w.Body)
+				}
 				s.open(http.MethodPost, apply+"&overtaken=yes")
 				wantPrice(4)
 			})

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -15,6 +16,7 @@ type editPage struct {
 	Digest    string
 	Text      string
 	Problem   string
+	Refused   bool            // the page has the Problem, and leads back to the editor
 	Diff      []textdiff.Part // set if the page asks for confirmation
 	Overtaken overtakenList   // has the message if its retry needs a confirmation of its own
 	Search    string          // the parameter that waits on, while Overtaken is not known yet
@@ -38,13 +40,15 @@ func (d *Dashboard) checkEditable(c content) error {
 	return nil
 }
 
-// readEdit returns the message of a request, and the edit in its form.
+// readEdit returns the message of a request, and the edit in its form. If the message has stopped being editable since
+// the form was opened, it returns both with the reason, so that the text can be kept.
 func (d *Dashboard) readEdit(ctx context.Context, r *request) (m *operator.Message, e operator.Edit, err error) {
 	if m, err = r.service.op.Read(ctx, operator.Received, r.Form.Get("id")); err != nil {
 		return nil, e, err
 	}
-	if err := d.checkEditable(d.content(ctx, r, m)); err != nil {
-		return nil, e, err
+	refusal := d.checkEditable(d.content(ctx, r, m))
+	if status, ok := errors.AsType[*statusError](refusal); ok && (status.Status != http.StatusConflict || r.Method != http.MethodPost) {
+		return nil, e, refusal
 	}
 	e.Digest = r.Form.Get("digest")
 	e.ConfirmOvertaken = r.includesOvertaken()
@@ -55,23 +59,27 @@ func (d *Dashboard) readEdit(ctx context.Context, r *request) (m *operator.Messa
 		e.Body = []byte(textdiff.RestoreLineEnds(string(m.Body), r.Form.Get("text")))
 	default:
 		if e.Body, err = base64.RawURLEncoding.DecodeString(r.Form.Get("body")); err != nil || !r.Form.Has("body") {
-			return nil, e, badRequest("the parameter body must be the new body in base64")
+			return nil, e, cmp.Or(refusal, badRequest("the parameter body must be the new body in base64"))
 		}
 	}
-	return m, e, nil
+	return m, e, refusal
 }
 
 // edit shows the editor, or the difference of the text that it has sent. It changes nothing.
 func (d *Dashboard) edit(ctx context.Context, r *request) error {
 	m, e, err := d.readEdit(ctx, r)
-	if err != nil {
+	if m == nil {
 		return err
 	}
 	p := editPage{Message: m, Digest: e.Digest, Text: string(e.Body)}
+	if err != nil {
+		p.Problem = err.Error()
+		return renderStatus(d, r, http.StatusConflict, "edit", p)
+	}
 	switch err := e.Check(m); {
 	case !r.Form.Has("text") && !r.Form.Has("search"):
 	case errors.Is(err, operator.ErrChanged):
-		return &statusError{http.StatusConflict, "nothing was changed: somebody else has edited the message meanwhile"}
+		return d.refuseEdit(r, m, e, "nothing was changed: somebody else has edited the message meanwhile")
 	case err != nil:
 		p.Problem = err.Error()
 		return renderStatus(d, r, http.StatusBadRequest, "edit", p)
@@ -82,6 +90,12 @@ func (d *Dashboard) edit(ctx context.Context, r *request) error {
 		}
 	}
 	return render(d, r, "edit", p)
+}
+
+// refuseEdit says why an edit was not made, and leads back to its text. The editor gets the digest of the current
+// body, because it shows the difference to that one before it asks again.
+func (d *Dashboard) refuseEdit(r *request, m *operator.Message, e operator.Edit, why string) error {
+	return renderStatus(d, r, http.StatusConflict, "edit", editPage{Message: m, Digest: m.BodyDigest(), Text: string(e.Body), Problem: why, Refused: true})
 }
 
 // checkEditOrder sets the page's Overtaken or Search.
@@ -101,14 +115,26 @@ func (d *Dashboard) checkEditOrder(ctx context.Context, r *request, e operator.E
 }
 
 // applyEdit is detached like the retry of one message.
-func (d *Dashboard) applyEdit(ctx context.Context, r *request, op *operator.Operator) changeState {
+func (d *Dashboard) applyEdit(ctx context.Context, r *request, op *operator.Operator) error {
 	m, e, err := d.readEdit(ctx, r)
+	if m == nil {
+		return err
+	}
 	if err != nil {
-		return changeState{err: err}
+		return d.refuseEdit(r, m, e, err.Error())
 	}
 	run := func(ctx context.Context, b operator.Bulk) (operator.Result, error) {
-		e.Progress = b.Progress
-		return op.EditAndRetry(ctx, m.ID, e)
+		reported := e
+		reported.Progress = b.Progress
+		return op.EditAndRetry(ctx, m.ID, reported)
 	}
-	return d.detach(ctx, run, operator.Bulk{}, retryWait)
+	switch s := d.detach(ctx, run, operator.Bulk{}, retryWait); {
+	case s.err != nil:
+		return s.err
+	case !s.running && len(s.result.Refusals) > 0:
+		return d.refuseEdit(r, m, e, "nothing was changed: "+s.result.Refusals[0].Why)
+	case s.running, s.result.AuditError != "":
+		return d.showResult(ctx, r, s.result)
+	}
+	return r.redirect(cmp.Or(r.via, r.link("message", "box", operator.Received.String(), "id", m.ID)))
 }

@@ -42,7 +42,9 @@ func TestEditingNeedsTheSettingTheRoleAndTheCurrentBody(t *testing.T) {
 		s.open(http.MethodPost, apply(edited), "An operator has edited")
 		s.get("audit", "ops (dashboard)", m.BodyDigest())
 		s.wantStatus(s.do("ops", http.MethodPost, editor+"&text={}"), http.StatusConflict, "after another edit")
-		s.open(http.MethodPost, apply("{}"), "somebody has edited the message")
+		if w := s.do("ops", http.MethodPost, apply("{}")); w.Code != http.StatusConflict || !strings.Contains(w.Body.String(), "somebody has edited the message") {
+			s.Errorf("a confirmed edit after another one gives %d: %s", w.Code, w.Body)
+		}
 		s.wantRuns(0, 1)
 	})
 }

@@ -253,7 +253,7 @@ func TestTheOverviewShowsWhatIsPaused(t *testing.T) {
 		s.get("", "Backlog<strong>1<")
 		pause("measured")
 		s.addReport("other", operator.Instance{Queues: []operator.QueueDepth{{Group: "measured", Backlog: new(7), MeasuredAt: time.Now()}}})
-		s.get("", "Backlog<strong>8<", "for paused groups: 7")
+		s.get("", "Backlog<strong>8<", "for groups that do not receive: 7")
 		pause("unmeasured")
 		s.wantText(s.get(""), "Backlog 8&#43;", "measured paused 7 0 7", "unmeasured paused ? 0")
 	})

@@ -41,11 +41,11 @@ type summary struct {
 	Unchecked            bool // there is no bus to check the broker
 	HasBrokerBacklog     bool
 	LowerBounds          bool            // of some counts
-	InBroker             operator.Amount // for paused groups
+	InBroker             operator.Amount // for the groups that are paused or have no instance
 	Limited              bool            // by time, so counting without that limit may get further
 }
 
-// Backlog includes the messages that a pause keeps in the broker.
+// Backlog includes the messages that wait in the broker because their group is paused or has no instance.
 func (s summary) Backlog() operator.Amount { return backlog(s.Total).Plus(s.InBroker) }
 
 func (s *summary) add(o summary) {
@@ -79,6 +79,7 @@ type serviceOverview struct {
 	Blockages       []operator.Blockage
 	Pauses          []operator.SubscriptionPause
 	Absent          []operator.AbsentBacklog // those that are late
+	Unserved        []operator.UnservedGroup
 	PausedSchedules []operator.Schedule
 	StuckSagas      bool
 	StuckKeys       bool     // a failing message has blocked its key for longer than overdueLimit
@@ -98,7 +99,7 @@ type queueRow struct {
 	Late bool
 	// ServedLate is Late without the subscriptions that have no instance.
 	ServedLate bool
-	InBroker   operator.Amount // if the group is paused
+	InBroker   operator.Amount // if the group is paused or has no instance
 }
 
 // Waiting is the group's part of summary.Backlog.
@@ -151,6 +152,9 @@ func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*se
 	reading.Wait()
 	if err != nil || historyErr != nil {
 		return nil, cmp.Or(err, historyErr)
+	}
+	if p.Unserved, err = op.UnservedGroups(ctx, stats); err != nil {
+		return nil, err
 	}
 	if p.Health == nil || len(p.Health.Sagas) > 0 {
 		stuck, err := op.Sagas(ctx, operator.SagaFilter{Status: sagastate.NeedsAttention, Limit: 1})
@@ -214,6 +218,8 @@ func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
 	row.ServedLate = row.Late && g.ServedOverdue > overdueLimit
 	switch {
+	case slices.ContainsFunc(p.Unserved, func(u operator.UnservedGroup) bool { return u.Name == g.Name && u.InBroker }):
+		row.InBroker.More = true
 	case g.Pause == nil, p.receivesWhilePaused(g.Name):
 	case g.BrokerBacklog != nil:
 		row.InBroker.Count = *g.BrokerBacklog

@@ -17,7 +17,7 @@ func TestASubscriptionIsPausedAndResumed(t *testing.T) {
 		confirmation := s.get(s.find(s.get("subscriptions"), "confirm?action=pause-subscription&amp;group=mail"), "without using attempts")
 		pause := s.find(confirmation, "apply?") + "&reason=bounces"
 		s.wantStatus(s.do("guest", http.MethodPost, pause), http.StatusForbidden, "a viewer's pause")
-		page := s.open(http.MethodPost, pause, "paused on 1 of 1 instances", "bounces", "above the limit")
+		page := s.open(http.MethodPost, pause, "paused on 1 of 1 instances", "bounces")
 		s.publish(order{})
 		time.Sleep(10 * time.Minute)
 		s.wantRuns(1, 0)

@@ -48,7 +48,7 @@ func (t table) Offers(a operator.Action) bool {
 func offers(m *operator.Message, a operator.Action) bool {
 	switch a {
 	case operator.ActionRetry:
-		return m.State == operator.Failed && !m.Erased
+		return m.State == operator.Failed && !m.Erased && !m.SubscriptionGone
 	case operator.ActionReplay:
 		return status(m) == "succeeded" && !m.Erased
 	case operator.ActionRunNow:

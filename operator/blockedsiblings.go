@@ -4,44 +4,42 @@ import (
 	"context"
 	"slices"
 
-	"github.com/capbus/gocap/internal/message/sibling"
 	"github.com/capbus/gocap/storage"
 )
 
 // maxSiblingPages bounds the listing of a group's unfinished rows. No index has a key's rows across subscriptions.
 const maxSiblingPages = 20
 
-// addBlockedSiblings adds the keys whose messages wait for one in a sibling, and counts those for the keys that all has already.
-func (o *Operator) addBlockedSiblings(ctx context.Context, all *BlockedKeys) error {
-	instances, err := o.Instances(ctx)
+// addSiblings adds the rows that wait for one in a sibling.
+func (s *blockedSearch) addSiblings(ctx context.Context) error {
 	hasSiblings := func(in Instance) bool {
 		return slices.ContainsFunc(in.Subscriptions, func(s Subscription) bool { return s.HasSiblings })
 	}
-	if err != nil || !slices.ContainsFunc(instances, hasSiblings) {
-		return err
+	if !slices.ContainsFunc(s.waits.instances, hasSiblings) {
+		return nil
 	}
-	versions, err := o.store.Versions(ctx, Received, 1)
+	versions, err := s.store.Versions(ctx, Received, 1)
 	if err != nil {
 		return err
 	}
 	for _, v := range versions {
-		backlogs, err := o.store.WaitingBySubscription(ctx, v.Version)
+		backlogs, err := s.store.WaitingBySubscription(ctx, v.Version)
 		if err != nil {
 			return err
 		}
-		subscribers := map[string][]string{}
+		subscribers := map[versionGroup][]string{}
 		for _, w := range backlogs {
-			subscribers[w.Group] = append(subscribers[w.Group], w.Subscriber)
+			g := versionGroup{v.Version, w.Group}
+			subscribers[g] = append(subscribers[g], w.Subscriber)
 		}
-		for group, names := range subscribers {
-			siblings := siblingsIn(ofVersion(instances, v.Version), group)
+		for g, names := range subscribers {
 			hasBusySibling := func(name string) bool {
-				return slices.ContainsFunc(names, func(other string) bool { return siblings.Are(name, other) })
+				return slices.ContainsFunc(names, func(other string) bool { return s.waits.siblingsIn(g).Are(name, other) })
 			}
 			if !slices.ContainsFunc(names, hasBusySibling) {
 				continue
 			}
-			if err := o.addBlockedIn(ctx, Filter{Box: Received, Version: v.Version, Group: group}, siblings, all); err != nil {
+			if err := s.addListed(ctx, g, storage.Page{}); err != nil {
 				return err
 			}
 		}
@@ -49,84 +47,54 @@ func (o *Operator) addBlockedSiblings(ctx context.Context, all *BlockedKeys) err
 	return nil
 }
 
-func (o *Operator) addBlockedIn(ctx context.Context, f Filter, siblings *sibling.Programs, all *BlockedKeys) error {
-	byKey, partial, err := o.unfinishedByKey(ctx, f, storage.Page{})
-	if err != nil {
-		return err
+// addListed examines the oldest unfinished rows of a group. It takes After and OrderingKeys from a page.
+func (s *blockedSearch) addListed(ctx context.Context, g versionGroup, from storage.Page) error {
+	byKey := map[string][]*storage.Row{}
+	f := Filter{Box: Received, Version: g.version, Group: g.group, States: []State{Scheduled, Retrying}}
+	page := storage.Page{Limit: storage.MaxPage, Oldest: true, Unfinished: true, SkipFinished: true, After: from.After, OrderingKeys: from.OrderingKeys}
+	for pages := 0; pages == 0 || page.After != 0; pages++ {
+		if pages == maxSiblingPages {
+			s.partial = true
+			break
+		}
+		l, err := s.store.List(ctx, f, page)
+		if err != nil {
+			return err
+		}
+		for _, row := range l.Rows {
+			if mayBlock(row) {
+				byKey[row.Key] = append(byKey[row.Key], row)
+			}
+		}
+		page.After = l.Next
 	}
-	all.Partial = all.Partial || partial
-	for key, rows := range byKey {
-		if !sibling.Orders(key) {
-			continue
-		}
-		seen := map[string]bool{}
-		for i, head := range rows {
-			isHead := !seen[head.Subscriber]
-			seen[head.Subscriber] = true
-			if !isHead || !waitsByItself(head) {
-				continue
-			}
-			own, others := countBehind(head, rows[i+1:], siblings)
-			if others == 0 {
-				continue
-			}
-			if own == 0 { // otherwise the storage has counted it
-				all.Total++
-			}
-			blocker := o.messageOf(Received, head)
-			if known := slices.IndexFunc(all.Keys, func(k BlockedKey) bool { return k.Blocker.ID == blocker.ID }); known >= 0 {
-				all.Keys[known].Waiting = all.Keys[known].Waiting.Plus(Amount{others, partial})
-				all.Keys[known].InSiblings = true
-				continue
-			}
-			all.Keys = append(all.Keys, BlockedKey{Blocker: blocker, Waiting: Amount{own + others, partial}, InSiblings: true, Reason: waitKindOf(Received, head)})
-			all.keepOldest()
-		}
+	for _, rows := range byKey {
+		s.addKey(rows)
 	}
 	return nil
 }
 
-// waitsByItself reports whether a head blocks its key in the sense of storage.BlockedKey.
-func waitsByItself(head *storage.Row) bool { return head.Status == storage.Failed || head.DueIn > 0 }
-
-// unfinishedByKey returns the oldest unfinished rows with a key, each key's in the order of seq. It takes After and OrderingKeys from a page.
-func (o *Operator) unfinishedByKey(ctx context.Context, f Filter, from storage.Page) (byKey map[string][]*storage.Row, partial bool, _ error) {
-	byKey = map[string][]*storage.Row{}
-	f.States = []State{Scheduled, Retrying}
-	page := storage.Page{Limit: storage.MaxPage, Oldest: true, Unfinished: true, SkipFinished: true, After: from.After, OrderingKeys: from.OrderingKeys}
-	for range maxSiblingPages {
-		l, err := o.store.List(ctx, f, page)
-		if err != nil {
-			return nil, false, err
-		}
-		for _, row := range l.Rows {
-			if row.Key != "" {
-				byKey[row.Key] = append(byKey[row.Key], row)
+// addKey takes the unfinished rows of one key in a group, in the order of seq.
+func (s *blockedSearch) addKey(rows []*storage.Row) {
+	found := blockedKey{waiting: map[keyQueue]int{}}
+	var line keyLine
+	isBehind := map[storage.ID]bool{}
+	for _, row := range rows {
+		for _, head := range s.waits.ahead(line, row) {
+			if _, blocking := s.reasonOf(head); blocking && !isBehind[head.ID] {
+				found.addBlocker(head)
+				found.inSiblings = found.inSiblings || head.Subscriber != row.Subscriber
+				isBehind[row.ID] = true
 			}
 		}
-		if l.Next == 0 {
-			return byKey, false, nil
+		if isBehind[row.ID] {
+			found.waiting[keyQueueOf(row)]++
 		}
-		page.After = l.Next
+		line = line.with(row)
 	}
-	return byKey, true, nil
-}
-
-// countBehind counts the later rows of a key that wait for a head, or for a row that does: those of its own
-// subscription, and the others.
-func countBehind(head *storage.Row, later []*storage.Row, siblings *sibling.Programs) (own, others int) {
-	firstWaiting := []sibling.Row{siblingRow(head)} // of each subscription
-	for _, row := range later {
-		r := siblingRow(row)
-		switch {
-		case r.Subscriber == head.Subscriber:
-			own++
-		case slices.ContainsFunc(firstWaiting, func(first sibling.Row) bool { return first.Subscriber == r.Subscriber }):
-			others++
-		case slices.ContainsFunc(firstWaiting, func(first sibling.Row) bool { return siblings.Blocks(first, r) }):
-			others++
-			firstWaiting = append(firstWaiting, r)
-		}
+	// The backlog of a paused subscription alone is no blocked key: none of its messages would run, with any key.
+	hangs := slices.ContainsFunc(found.blockers, func(head *storage.Row) bool { return s.hanging[head.ID] })
+	if found.inSiblings || hangs {
+		s.key(rows[0].Key).merge(&found)
 	}
-	return own, others
 }

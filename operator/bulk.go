@@ -106,14 +106,13 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 	if err != nil {
 		return err
 	}
+	c.deferred = new(deferredRows)
 	for {
 		next, err := c.round(ctx, f, b, after)
 		// A confirmed change goes on to report all that its count has refused.
 		done := next == 0 || b.Through == "" && c.isFull(b, 0)
 		if err == nil && done {
-			if err = c.eraseAttemptsFirst(ctx, c.blockers); err == nil {
-				err = c.parts(ctx, c.extent.narrow(f), c.blockers)
-			}
+			err = c.withdrawDeferred(ctx, f, b)
 		}
 		switch {
 		case err != nil:
@@ -130,7 +129,10 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 
 // isFull reports whether Bulk.Most is reached once some more rows are changed.
 func (c *change) isFull(b Bulk, more int) bool {
-	return b.Most > 0 && c.result.Done+len(c.blockers)+more >= b.Most
+	if c.deferred != nil {
+		more += c.deferred.changes
+	}
+	return b.Most > 0 && c.result.Done+more >= b.Most
 }
 
 // validate refuses a filter that matches all there is: it is rather forgotten
@@ -207,6 +209,9 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 		if neverApplies || full && b.Through == "" {
 			continue
 		}
+		if !full && c.defers(b, row, why) {
+			continue
+		}
 		c.extent.reach(row)
 		switch {
 		case why != nil && !c.overrides(row, why):
@@ -218,8 +223,6 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 		case why != nil:
 			c.overridden[row.ID] = why
 			ids = append(ids, row.ID)
-		case page.Next != 0 && c.unblocks(row):
-			c.blockers = append(c.blockers, row.ID)
 		case c.keepsOrder() && of.check.hasKey(row):
 			of.keyed = append(of.keyed, row)
 		default:

@@ -9,7 +9,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// MaxGrouped is how many of the newest failures of a box Failures examines.
+// MaxGrouped is how many of the newest failures of a box Failures examines. It also passes over up to MostCounted messages
+// that an operator has given up or erased.
 const MaxGrouped = 2 * storage.MaxPage
 
 // MaxCauses is how many groups Failures.Add keeps.
@@ -26,6 +27,8 @@ type FailureGroup struct {
 	Count int    `json:"count"`
 	// More means that Count is a lower bound, because Failures.Rest may include newer messages of the group.
 	More bool `json:"more,omitempty"`
+	// Withdrawn means that an operator has given them up or erased them.
+	Withdrawn bool `json:"withdrawn,omitempty"`
 	// NotDue is how many of them wait for a retry that is not due yet.
 	NotDue int `json:"not_due,omitempty"`
 	// Oldest is when the first of them was added.
@@ -44,7 +47,7 @@ type OtherFailures struct {
 
 // Failures is the result of Operator.Failures.
 type Failures struct {
-	Groups []*FailureGroup `json:"groups"` // the largest first
+	Groups []*FailureGroup `json:"groups"` // the largest first, but all that are Withdrawn last
 	// Rest is set by Add if there are more than MaxCauses groups.
 	Rest OtherFailures `json:"rest,omitzero"`
 	// Partial means that older failures were not examined, so counts are lower bounds.
@@ -68,7 +71,7 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 	var out Failures
 	groups := map[failureKey]*FailureGroup{}
 	p, start := Page{Limit: storage.MaxPage, After: after}, time.Now()
-	for range MaxGrouped / storage.MaxPage {
+	for pages, withdrawn := 0, 0; pages*storage.MaxPage-min(withdrawn, MostCounted) < MaxGrouped; pages++ {
 		l, err := o.List(ctx, f, p)
 		if err != nil {
 			return Failures{}, err
@@ -77,11 +80,14 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 			k := failureKey{m.Service, m.Topic, m.Group, m.Subscriber, GeneralCause(m.LastError)}
 			g := groups[k]
 			if g == nil {
-				g = &FailureGroup{Topic: k.topic, Group: k.group, Subscriber: k.subscriber, Cause: k.cause, Newest: m}
+				g = &FailureGroup{Topic: k.topic, Group: k.group, Subscriber: k.subscriber, Cause: k.cause, Newest: m, Withdrawn: m.withdrawn()}
 				groups[k] = g
 				out.Groups = append(out.Groups, g)
 			}
 			g.Count++
+			if m.withdrawn() {
+				withdrawn++
+			}
 			if time.Until(m.DueAt) > 0 {
 				g.NotDue++
 			}
@@ -94,14 +100,19 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 			break
 		}
 	}
+	newest := make([]*Message, len(out.Groups))
+	for i, g := range out.Groups {
+		newest[i] = g.Newest
+	}
+	o.markGone(ctx, newest...)
 	out.Partial = p.After != ""
 	out.Next = p.After
-	slices.SortStableFunc(out.Groups, largestFirst)
+	slices.SortStableFunc(out.Groups, inOrderOfUrgency)
 	return out, nil
 }
 
 // Add merges the failures of a later page into f, and takes over that page's Partial and Next. It keeps the
-// MaxCauses largest groups and sums up the others in Rest, so that memory is bounded.
+// first MaxCauses groups and sums up the others in Rest, so that memory is bounded.
 func (f *Failures) Add(older Failures) {
 	known := make(map[failureKey]*FailureGroup, len(f.Groups))
 	for _, g := range f.Groups {
@@ -110,7 +121,7 @@ func (f *Failures) Add(older Failures) {
 	for _, g := range older.Groups {
 		sum := known[g.key()]
 		if sum == nil {
-			sum = &FailureGroup{Topic: g.Topic, Group: g.Group, Subscriber: g.Subscriber, Cause: g.Cause, Newest: g.Newest, More: f.Rest.Count > 0}
+			sum = &FailureGroup{Topic: g.Topic, Group: g.Group, Subscriber: g.Subscriber, Cause: g.Cause, Newest: g.Newest, Withdrawn: g.Withdrawn, More: f.Rest.Count > 0}
 			f.Groups = append(f.Groups, sum)
 		}
 		sum.Count += g.Count
@@ -122,7 +133,7 @@ func (f *Failures) Add(older Failures) {
 		}
 	}
 	f.Rest.add(older.Rest.Count, older.Rest.Oldest)
-	slices.SortStableFunc(f.Groups, largestFirst)
+	slices.SortStableFunc(f.Groups, inOrderOfUrgency)
 	kept := min(len(f.Groups), MaxCauses)
 	for _, g := range f.Groups[kept:] {
 		f.Rest.add(g.Count, g.Oldest)
@@ -147,7 +158,15 @@ func (g *FailureGroup) key() failureKey {
 	return failureKey{g.Newest.Service, g.Topic, g.Group, g.Subscriber, g.Cause}
 }
 
-func largestFirst(a, b *FailureGroup) int { return cmp.Compare(b.Count, a.Count) }
+func inOrderOfUrgency(a, b *FailureGroup) int {
+	switch {
+	case a.Withdrawn == b.Withdrawn:
+		return cmp.Compare(b.Count, a.Count)
+	case a.Withdrawn:
+		return 1
+	}
+	return -1
+}
 
 func (r *OtherFailures) add(count int, oldest time.Time) {
 	r.Count += count

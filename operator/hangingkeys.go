@@ -12,43 +12,26 @@ import (
 // hangingAfter is how long an attempt must have run for its key to count as blocked.
 const hangingAfter = 10 * time.Second
 
-// addHangingKeys adds the keys whose messages wait for a long attempt. Only the instances' reports show those.
-func (o *Operator) addHangingKeys(ctx context.Context, all *BlockedKeys) error {
-	instances, err := o.Instances(ctx)
+// addHanging adds the rows that wait for a long attempt. Only the instances' reports show those.
+func (s *blockedSearch) addHanging(ctx context.Context) error {
+	heads, err := s.hangingRows(ctx, s.waits.instances)
 	if err != nil {
 		return err
 	}
-	heads, err := o.hangingRows(ctx, instances)
-	if err != nil {
-		return err
-	}
-	type queue struct{ version, group string }
-	byQueue := map[queue][]*storage.Row{}
+	s.hanging = map[storage.ID]bool{}
+	pages := map[versionGroup]storage.Page{}
 	for _, head := range heads {
-		q := queue{head.Version, head.Group}
-		byQueue[q] = append(byQueue[q], head)
+		s.hanging[head.ID] = true
+		from, known := pages[versionGroupOf(head)]
+		if !known {
+			from.After = head.Position.Seq - 1
+		}
+		from.OrderingKeys = append(from.OrderingKeys, wire.UnscopedKey(head.Key))
+		pages[versionGroupOf(head)] = from
 	}
-	for q, heads := range byQueue {
-		from := storage.Page{After: heads[0].Position.Seq}
-		for _, head := range heads {
-			from.OrderingKeys = append(from.OrderingKeys, wire.UnscopedKey(head.Key))
-		}
-		byKey, partial, err := o.unfinishedByKey(ctx, Filter{Box: Received, Version: q.version, Group: q.group}, from)
-		if err != nil {
+	for g, from := range pages {
+		if err := s.addListed(ctx, g, from); err != nil {
 			return err
-		}
-		all.Partial = all.Partial || partial
-		siblings := siblingsIn(ofVersion(instances, q.version), q.group)
-		for _, head := range heads {
-			later := slices.DeleteFunc(slices.Clone(byKey[head.Key]), func(row *storage.Row) bool { return row.Position.Seq <= head.Position.Seq })
-			own, others := countBehind(head, later, siblings)
-			if own+others == 0 {
-				continue
-			}
-			blocker := o.messageOf(Received, head)
-			blocker.Running = true
-			all.Keys = append(all.Keys, BlockedKey{Blocker: blocker, Waiting: Amount{own + others, partial}, InSiblings: others > 0, Reason: WaitRunning})
-			all.Total++
 		}
 	}
 	return nil
@@ -70,5 +53,5 @@ func (o *Operator) hangingRows(ctx context.Context, instances []Instance) ([]*st
 		return nil, nil
 	}
 	l, err := o.store.List(ctx, f, storage.Page{Limit: storage.MaxPage, Oldest: true})
-	return slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return row.Key == "" || waitsByItself(row) }), err
+	return slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return !mayBlock(row) || waitsByItself(row) }), err
 }

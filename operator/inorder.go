@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -60,7 +59,7 @@ func (k *orderCheck) reserve(ctx context.Context, f Filter, parts [][]*storage.R
 // requeueInOrder requeues those of the rows that match f and are not overtaken, oldest first. The check has made its forecast,
 // and has refused none of them. It reports the overtaken rows, and returns the others that it has left.
 func (c *change) requeueInOrder(ctx context.Context, f Filter, check *orderCheck, rows []*storage.Row) (left []storage.ID, _ error) {
-	slices.SortFunc(rows, func(a, b *storage.Row) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) })
+	slices.SortFunc(rows, bySeq)
 	parts := slices.Collect(slices.Chunk(rows, storage.MaxPage))
 	batch, err := check.reserve(ctx, f, parts)
 	defer batch.Close(ctx) //nolint:staticcheck // a failed reserve may have blocked some keys

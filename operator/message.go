@@ -28,6 +28,9 @@ type Message struct {
 	Held bool `json:"held,omitempty"`
 	// GivenUp means that it has failed permanently because an operator has given it up.
 	GivenUp bool `json:"given_up,omitempty"`
+	// SubscriptionGone means that it has failed, and that a retry is refused with ErrSubscriptionGone. Only Read and
+	// Failures set it.
+	SubscriptionGone bool `json:"subscription_gone,omitempty"`
 	// Erased means that it has no content any more, and cannot run again.
 	Erased bool `json:"erased,omitempty"`
 	// Compacted means that it was erased when it succeeded, because of Options.KeepOnlyIDsFor.
@@ -63,3 +66,6 @@ type Message struct {
 
 // Finished reports whether the message has succeeded, or has failed permanently and does not hold its key.
 func (m *Message) Finished() bool { return m.State == Succeeded || m.State == Failed && !m.Held }
+
+// withdrawn reports whether an operator has given up or erased the message, so that it is no failure to attend to.
+func (m *Message) withdrawn() bool { return m.State == Failed && (m.GivenUp || m.Erased) }

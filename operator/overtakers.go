@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -26,6 +27,11 @@ type keyQueue struct{ version, subscriber, key string }
 
 func keyQueueOf(row *storage.Row) keyQueue { return keyQueue{row.Version, row.Subscriber, row.Key} }
 
+// lineID names a keyLine within a group.
+type lineID struct{ version, key string }
+
+func lineOf(row *storage.Row) lineID { return lineID{row.Version, row.Key} }
+
 // overtakerSearch reads the rows of a group that follow some failed ones. It covers the whole group, because
 // a subscription may have siblings, or have had another name meanwhile. It compares keys without their scope, which
 // changes with the order.
@@ -33,20 +39,23 @@ type overtakerSearch struct {
 	releases   releases
 	siblings   *retrySiblings
 	stopped    standstill
+	waits      *waits
 	reserved   bool // the failed rows are, so the result must last
 	checkpoint func()
 	open       map[string][]*candidate // by wire.ComparableKey
 	hashed     bool                    // a storage cannot select the rows of some key
-	// waits says of the first unfinished row that was read in each queue whether it waits. Neither it nor those
-	// behind it can then start without another poll.
-	waits    map[keyQueue]bool
-	refusals map[storage.ID]error
+	// lines has the unfinished rows that were read, except reserved ones: a later row may have started before its reservation.
+	lines map[lineID]keyLine
+	// firstRead has the first of them in each queue that follows a failed row.
+	firstRead map[keyQueue]*storage.Row
+	refusals  map[storage.ID]error
 }
 
 func (k *orderCheck) newSearch(group string, failed []*candidate, stopped standstill) *overtakerSearch {
 	s := &overtakerSearch{
 		releases: k.releases[group], siblings: k.siblings[group], stopped: stopped, reserved: k.reserved, checkpoint: k.checkpoint,
-		open: map[string][]*candidate{}, waits: map[keyQueue]bool{}, refusals: k.refusals,
+		open: map[string][]*candidate{}, waits: newWaits(k.running), lines: map[lineID]keyLine{}, firstRead: map[keyQueue]*storage.Row{},
+		refusals: k.refusals,
 	}
 	for _, c := range failed {
 		key, hashed := wire.ComparableKey(c.key)
@@ -57,7 +66,7 @@ func (k *orderCheck) newSearch(group string, failed []*candidate, stopped stands
 }
 
 // run examines the rows up to a seq.
-func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Filter, last int64) error {
+func (s *overtakerSearch) run(ctx context.Context, store storage.Storage, f Filter, last int64) error {
 	p := storage.Page{Limit: storage.MaxPage, Oldest: true}
 	for budget := maxOvertakerPages * fullPagesPerScan; len(s.open) > 0; {
 		if budget <= 0 {
@@ -85,6 +94,9 @@ func (s *overtakerSearch) run(ctx context.Context, store storage.Operator, f Fil
 			return err
 		case finished:
 			continue // the page is out of date
+		}
+		if err := s.readEarlierHeads(ctx, store, f.Box, rows); err != nil {
+			return err
 		}
 		s.examinePage(rows)
 		if l.Next == 0 || l.Next >= last {
@@ -115,6 +127,47 @@ func (s *overtakerSearch) disownStopped(ctx context.Context, store storage.Opera
 	return len(done) < len(owned.IDs), err
 }
 
+// readEarlierHeads begins the lines of the keys that a page shows first. A later row can wait for one that precedes the
+// failed row, as when two handlers get one message, and the paused one has stored it first.
+func (s *overtakerSearch) readEarlierHeads(ctx context.Context, store storage.Storage, box Box, rows []*storage.Row) error {
+	byGroup := map[versionGroup][]*storage.Row{}
+	for _, row := range rows {
+		key, _ := wire.ComparableKey(row.Key)
+		isNew := s.open[key] != nil && s.lines[lineOf(row)] == nil
+		if g := versionGroupOf(row); box == Received && isNew && !row.Final && !row.Reserved() && s.waits.siblingsIn(g).Any() {
+			byGroup[g] = append(byGroup[g], row)
+		}
+	}
+	for g, rows := range byGroup {
+		lines, err := s.waits.readLines(ctx, store, rows)
+		if err != nil {
+			return err
+		}
+		for key, line := range lines {
+			s.lines[lineID{g.version, key}] = slices.DeleteFunc(line, (*storage.Row).Reserved)
+		}
+	}
+	return nil
+}
+
+// cannotHaveStarted reports whether an unfinished row needs another poll to start, as do those that the search has read
+// before it in its queue. The rows behind a head start with it at the earliest.
+func (s *overtakerSearch) cannotHaveStarted(row *storage.Row) bool {
+	line := s.lines[lineOf(row)]
+	first := s.firstRead[keyQueueOf(row)]
+	if needsPoll(first) || needsPoll(line.headIn(row.Subscriber)) || s.stopped.covers(row) {
+		return true
+	}
+	isBehindSibling := slices.ContainsFunc(line, func(head *storage.Row) bool {
+		return head.Subscriber != first.Subscriber && s.waits.blocks(head, first) && s.siblings.pair(head.Subscriber, first.Subscriber).waits
+	})
+	// An operator can have put the sibling's row back while this one was running.
+	return isBehindSibling && !slices.ContainsFunc(s.waits.instances, func(in Instance) bool {
+		_, running := in.runningSince(&Message{ID: first.ID.String(), State: first.State(), FailedAt: first.UpdatedAt})
+		return running
+	})
+}
+
 // needsPoll reports whether no poll that has begun can show an unfinished row as due, however long it takes.
 // The margin allows for a storage that estimates the database's clock.
 func needsPoll(row *storage.Row) bool { return row.DueIn > storage.RequeueMargin }
@@ -139,9 +192,8 @@ func (s *overtakerSearch) examinePage(rows []*storage.Row) {
 		case row.State() == Succeeded && !lasterror.Expired.Is(row.LastError): // an expired one has had no effect
 			succeeded = append(succeeded, row)
 		case !row.Final:
-			if _, known := s.waits[keyQueueOf(row)]; !known {
-				s.waits[keyQueueOf(row)] = needsPoll(row)
-			}
+			s.lines[lineOf(row)] = s.lines[lineOf(row)].with(row)
+			s.firstRead[keyQueueOf(row)] = cmp.Or(s.firstRead[keyQueueOf(row)], row)
 			if !row.Held() {
 				unfinished = append(unfinished, row)
 			}
@@ -195,7 +247,7 @@ func (s *overtakerSearch) examineUnfinished(row *storage.Row) {
 	s.refuse(key, &overtakenError{"a later message with its key is unfinished in another order, and would not wait for it", row}, func(c *candidate) bool {
 		return queue != keyQueue{c.Version, c.Subscriber, c.key} && s.precedes(c, row) && !s.siblings.holdsBack(c, row)
 	})
-	if !s.waits[queue] && !s.stopped.covers(row) {
+	if !s.cannotHaveStarted(row) {
 		s.refuse(key, &overtakenError{"a later message with its key is due or running", row}, func(c *candidate) bool { return s.precedes(c, row) })
 	}
 }

@@ -66,23 +66,39 @@ func (d definitions) lostTopics(id SubscriptionID) (topics []string) {
 // isGone reports whether the handler of an inbox row has been removed, and has not returned. 0.13.0 has left no
 // marks, so there it shows in the row's having been given up.
 func (d definitions) isGone(row *storage.Row) bool {
-	if row.Subscriber == "" {
-		return d.drops(row.Group, row.Topic)
+	return d.lacksHandler(subscriptionOf(row), row.Topic, givenUp(row))
+}
+
+func (d definitions) lacksHandler(id SubscriptionID, topic string, wasGivenUp bool) bool {
+	if id.Subscriber == "" {
+		return d.drops(id.Group, topic)
 	}
-	versions := d.of(row.Group)
+	versions := d.of(id.Group)
 	gone := false
 	for _, g := range versions {
 		for _, f := range g.Former {
-			if !f.HasHad(row.Subscriber, row.Topic) {
+			if !f.HasHad(id.Subscriber, topic) {
 				continue
 			}
-			if slices.ContainsFunc(versions, func(other *groupdef.Group) bool { return other.Continues(f, row.Topic) }) {
+			if slices.ContainsFunc(versions, func(other *groupdef.Group) bool { return other.Continues(f, topic) }) {
 				return false
 			}
-			gone = gone || givenUp(row) || d.removals.Has(g, f)
+			gone = gone || wasGivenUp || d.removals.Has(g, f)
 		}
 	}
 	return gone
+}
+
+// markGone sets SubscriptionGone. A user who may not read the definitions still gets the messages.
+func (o *Operator) markGone(ctx context.Context, messages ...*Message) {
+	hasFailed := func(m *Message) bool { return m.Box == Received.String() && m.State == Failed }
+	if !slices.ContainsFunc(messages, hasFailed) {
+		return
+	}
+	defined, err := o.readDefinitions(ctx)
+	for _, m := range messages {
+		m.SubscriptionGone = err == nil && hasFailed(m) && defined.lacksHandler(SubscriptionID{m.Group, m.Subscriber}, m.Topic, m.GivenUp)
+	}
 }
 
 // readGone prepares a change for refusing the rows whose handlers are gone.

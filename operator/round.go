@@ -51,6 +51,11 @@ func (c *change) round(ctx context.Context, f Filter, b Bulk, after int64) (next
 	return next, err
 }
 
+// covers reports whether a bulk change concerns a row that matches its filter.
+func (c *change) covers(row *storage.Row) bool {
+	return c.extent.has(row) && (c.only == nil || c.only(row))
+}
+
 func (c *change) listRound(ctx context.Context, f Filter, b Bulk, after int64) (*bulkRound, error) {
 	r := &bulkRound{check: c.newOrderCheck(f.Box, c.checkpoint)}
 	most := maxRound
@@ -65,7 +70,7 @@ func (c *change) listRound(ctx context.Context, f Filter, b Bulk, after int64) (
 		if err != nil {
 			return nil, err
 		}
-		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return !c.extent.has(row) || c.only != nil && !c.only(row) })
+		l.Rows = slices.DeleteFunc(l.Rows, func(row *storage.Row) bool { return !c.covers(row) })
 		if l.Next >= newest {
 			l.Next = 0
 		}

@@ -54,11 +54,12 @@ type ScheduleHistory struct {
 // Failing reports whether the newest occurrence that has had an attempt is failed or retrying in any
 // subscription, or has expired after failed attempts. It is also true if runs have expired and none has
 // succeeded. Occurrences before one that is no longer stored do not count, because successes are deleted first.
+// Neither do messages that an operator has given up or erased.
 func (h ScheduleHistory) Failing() bool {
 	succeeded, expired := "", false
 	for _, r := range h.Runs {
 		switch m := r.Message; {
-		case r.Outcome == RunSkipped:
+		case r.Outcome == RunSkipped, m != nil && m.withdrawn():
 		case succeeded != "" && r.MessageID != succeeded:
 			return false
 		case m == nil || r.Outcome == RunNotStored || r.Outcome == RunNotInView || r.Outcome == RunUnknown:

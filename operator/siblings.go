@@ -14,6 +14,31 @@ func SiblingsOf(instances []Instance, id SubscriptionID) []string {
 	return siblingsIn(instances, id.Group).Of(id.Subscriber)
 }
 
+// PauseEffects is what a pause does beside stopping the handlers.
+type PauseEffects struct {
+	// Delayed has the other subscriptions whose messages can wait for the paused ones with their key, sorted. These are the
+	// siblings, and those that wait for a sibling in turn.
+	Delayed []string
+	// SagaParticipants has those of the paused and delayed subscriptions that are participants of sagas. Their steps
+	// time out, and are compensated, unless the group of the coordinator is paused too.
+	SagaParticipants []string
+}
+
+// EffectsOfPause describes the pause of a subscription, or of a whole group if id has no Subscriber.
+func EffectsOfPause(instances []Instance, id SubscriptionID) (e PauseEffects) {
+	stopped := linkedTo(siblingsIn(instances, id.Group), id.Subscriber)
+	for _, in := range instances {
+		for _, s := range in.Subscriptions {
+			if s.SagaParticipant && s.Group == id.Group && (id.Subscriber == "" || slices.Contains(stopped, s.Name)) {
+				e.SagaParticipants = append(e.SagaParticipants, s.Name)
+			}
+		}
+	}
+	e.SagaParticipants = distinctNames(e.SagaParticipants)
+	e.Delayed = slices.DeleteFunc(stopped, func(name string) bool { return name == id.Subscriber })
+	return e
+}
+
 func siblingsIn(instances []Instance, group string) *sibling.Programs {
 	programs := new(sibling.Programs)
 	for _, in := range instances {

@@ -19,25 +19,14 @@ type standstill struct {
 
 func (o *Operator) standstill(ctx context.Context, box Box) (standstill, error) {
 	leases, err := o.store.Instances(ctx, box, "")
-	s := standstill{box: box, noLease: len(leases) == 0, pauses: map[SubscriptionID]Pause{}}
+	s := standstill{box: box, noLease: len(leases) == 0}
 	if err != nil || s.noLease || box == Published {
 		return s, err
 	}
-	instances, err := o.Instances(ctx)
-	if err != nil || !reportAll(instances, leases) {
-		return s, err
-	}
-	s.instances = instances
-	groups, err := o.Pauses(ctx)
-	if err != nil {
-		return s, err
-	}
-	for _, p := range groups {
-		s.pauses[SubscriptionID{Group: p.Group}] = p
-	}
-	subscriptions, err := o.SubscriptionPauses(ctx)
-	for _, p := range subscriptions {
-		s.pauses[p.ID()] = p.Pause
+	w, err := o.readWaits(ctx)
+	if err == nil && reportAll(w.instances, leases) {
+		s.instances = w.instances
+		s.pauses = w.pauses
 	}
 	return s, err
 }

@@ -159,7 +159,6 @@ func (c *change) giveUpAll(ctx context.Context, p *removalPlan, b Bulk) error {
 			break
 		}
 		c.only = s.only
-		c.blockers = nil
 		if err := c.batches(ctx, s.filter, b); err != nil {
 			return err
 		}

@@ -45,7 +45,7 @@ func (a *app) runNowCommand() *cobra.Command {
 
 func (a *app) giveUpCommand() *cobra.Command {
 	return a.changeCommand(&change{
-		command: "give-up", verb: "give up", pastTense: "Gave up", apply: (*operator.Operator).GiveUpMatching,
+		command: "give-up", verb: "give up", pastTense: "Gave up", withdraws: true, apply: (*operator.Operator).GiveUpMatching,
 		states:   []operator.State{operator.Retrying, operator.Failed, operator.Delayed, operator.Scheduled},
 		defaults: []operator.State{operator.Retrying, operator.Failed},
 		skips:    func(m *operator.Message) bool { return m.State == operator.Failed && !m.Held },
@@ -56,7 +56,8 @@ func (a *app) giveUpCommand() *cobra.Command {
 func (a *app) eraseCommand() *cobra.Command {
 	states := []operator.State{operator.Scheduled, operator.Delayed, operator.Retrying, operator.Failed, operator.Succeeded}
 	return a.changeCommand(&change{
-		verb: "erase", pastTense: "Erased", states: states, defaults: states, everywhere: true, apply: (*operator.Operator).EraseMatching,
+		verb: "erase", pastTense: "Erased", states: states, defaults: states, everywhere: true, withdraws: true,
+		apply:   (*operator.Operator).EraseMatching,
 		warning: "Erased content cannot be restored, and unfinished messages are never sent or handled.",
 	}, "Remove the content of messages; a message id selects the outbox and every group, in all databases", "--key customer-17")
 }

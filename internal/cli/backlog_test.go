@@ -23,7 +23,7 @@ func TestHeldAndParkedMessagesAreReported(t *testing.T) {
 		t.Errorf("without such messages, the columns are %q", got[0])
 	}
 	var problems []string
-	for _, f := range (doctor{}).checkStats(stats) {
+	for _, f := range (doctor{}).checkStats(stats, nil) {
 		if f.Status == severityProblem {
 			problems = append(problems, f.Detail)
 		}

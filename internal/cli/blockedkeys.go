@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,12 +28,13 @@ func (a *app) keysCommand() *cobra.Command {
 			if blocked.Total > len(blocked.Keys) && !a.json {
 				defer a.notef("These are %d of %d blocked keys.", len(blocked.Keys), blocked.Total)
 			}
-			t := table{{"KEY", "GROUP", "SUBSCRIPTION", "WAITING", "BLOCKED BY", "ADDED", "WHY", "LAST ERROR"}}
+			t := table{{"KEY", "GROUP", "SUBSCRIPTION", "WAITING", "BLOCKED BY", "ADDED", "WHY", "LAST ERROR", "ALSO BLOCKED IN"}}
 			for _, k := range blocked.Keys {
 				m := k.Blocker
-				t.add(m.Key, groupOrOutbox(m), m.Subscriber, k.Waiting.String(), m.MessageID, formatTime(m.AddedAt), describeBlocker(k), shorten(m.LastError))
+				t.add(m.Key, groupOrOutbox(m), m.Subscriber, k.Waiting.String(), m.MessageID, formatTime(m.AddedAt), describeBlocker(k), shorten(m.LastError),
+					describeOthers(k))
 			}
-			return a.print(blocked, t)
+			return a.print(blocked, t.withoutEmpty("ALSO BLOCKED IN"))
 		}),
 	}
 }
@@ -44,6 +46,17 @@ func groupOrOutbox(m *operator.Message) string {
 	return m.Group
 }
 
+func describeOthers(k operator.BlockedKey) string {
+	names := make([]string, len(k.AlsoBlockedIn))
+	for i, id := range k.AlsoBlockedIn {
+		names[i] = id.Subscriber
+		if id.Group != k.Blocker.Group {
+			names[i] = describeSubscription(id)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
 func describeBlocker(k operator.BlockedKey) string {
 	until := formatTime(k.Blocker.DueAt)
 	switch k.Reason {
@@ -51,6 +64,10 @@ func describeBlocker(k operator.BlockedKey) string {
 		return "held"
 	case operator.WaitRunning:
 		return "its handler is still running"
+	case operator.WaitSubscriptionPaused:
+		return "its subscription is paused " + describePause(k.Pause)
+	case operator.WaitBreaker:
+		return "the circuit breaker of its subscription is open"
 	case operator.WaitDelay:
 		return "planned wait until " + until
 	default:
@@ -67,7 +84,7 @@ func (d doctor) checkBlockedKeys(ctx context.Context) (findings []finding, _ err
 			Status: severityInfo, Remedy: "See that message with: gocap show " + m.ID,
 			Detail: fmt.Sprintf("key %s of %s has messages that wait behind its first one (%s): %s", shellQuote(m.Key), groupOrOutbox(m), describeBlocker(k), k.Waiting),
 		}
-		mayBePlanned := k.Reason == operator.WaitDelay || k.Reason == operator.WaitRunning
+		mayBePlanned := k.Reason == operator.WaitDelay || k.Reason == operator.WaitRunning || k.Reason == operator.WaitSubscriptionPaused
 		if !mayBePlanned && time.Since(m.AddedAt) > d.stuckAfter {
 			f = warning(f.Detail, f.Remedy)
 		}

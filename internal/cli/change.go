@@ -27,6 +27,8 @@ type change struct {
 	defaults []operator.State
 	// skips, if set, reports the rows in those states to which it does not apply.
 	skips func(*operator.Message) bool
+	// withdraws means that it ends unfinished messages, which lets the later ones of their keys start.
+	withdraws bool
 	// everywhere lets an id select rows in several databases.
 	everywhere bool
 	// warning describes what cannot be undone. Without one, a change by id is not confirmed.
@@ -128,6 +130,9 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 	if err != nil {
 		return err
 	}
+	if c.withdraws && len(ids) == 0 && c.filter.Box != operator.Published {
+		defer a.notef("Messages that are still in the broker are not included. To stop those, see docs/operating.md#stopping-messages-that-were-sent-by-mistake")
+	}
 	if c.dryRun || planned.Done == 0 {
 		defer a.noteNoMatch(c.filter, planned.Done+planned.Refused+planned.AlreadyDue)
 		return a.printChange(c, planned)
@@ -148,7 +153,7 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 	progress := a.progress(0, func(done int) string {
 		return fmt.Sprintf("%s %d of %d…", c.pastTense, total.Done+done, planned.Done)
 	})
-	for _, s := range steps {
+	for _, s := range c.inOrderOfChange(steps) {
 		result := s.planned
 		if s.planned.Done > 0 {
 			// Most and Through keep the change to what was confirmed, even if more match by now.
@@ -167,6 +172,20 @@ func (a *app) runChange(ctx context.Context, all *services, c *change, ids []str
 	}
 	c.lowerBound = err != nil // the statement that has failed may have been committed
 	return cmp.Or(err, a.printChange(c, total))
+}
+
+// inOrderOfChange withdraws the newest messages of each box first, as the operator does within a step. Otherwise those
+// would start as soon as an earlier step has released their keys.
+func (c *change) inOrderOfChange(steps []step) []step {
+	for rest := steps; c.withdraws && len(rest) > 0; {
+		end := 1
+		for end < len(rest) && rest[end].db.Operator == rest[0].db.Operator && rest[end].filter.Box == rest[0].filter.Box {
+			end++
+		}
+		slices.Reverse(rest[:end])
+		rest = rest[end:]
+	}
+	return steps
 }
 
 // withPlannedRefusals adds the refusals of the dry run to a change that stopped before reaching them.

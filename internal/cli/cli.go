@@ -75,12 +75,17 @@ func Run(ctx context.Context, args []string, env Env) int {
 		return 0
 	}
 	text := hideAddresses(err.Error(), args)
+	if other, ok := errors.AsType[otherTablesError](err); ok {
+		text = withArgs(text, other.args)
+	} else {
+		text = a.withLocation(text, "")
+	}
 	for line := range strings.SplitSeq("gocap: "+strings.TrimSpace(text), "\n") {
-		a.notef("%s", strings.ReplaceAll(line, "\t", "  "))
+		a.note(strings.ReplaceAll(line, "\t", "  "))
 	}
 	code := a.exitCode(ctx, err)
 	if code == ExitUsage {
-		a.notef("See '%s --help'.", cmd.CommandPath())
+		a.note("See '" + cmd.CommandPath() + " --help'.")
 	}
 	return code
 }

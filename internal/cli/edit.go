@@ -88,7 +88,7 @@ func (a *app) saveBody(m *operator.Message, path string) error {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	next := fmt.Sprintf("Correct the file, then run: gocap edit %s --file %s --digest %s", m.ID, shellQuote(path), m.BodyDigest())
+	next := fmt.Sprintf("Correct the file, then run: gocap %sedit %s --file %s --digest %s", a.where.tableArgs(), m.ID, shellQuote(path), m.BodyDigest())
 	if a.where.service != "" {
 		next += " --service " + shellQuote(string(a.where.service))
 	}

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -43,7 +44,7 @@ func (a *app) failuresCommand() *cobra.Command {
 		t := table{{"SERVICE", "COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE", "LAST FAILED", "SUBSCRIPTION"}}
 		for _, g := range all.Groups {
 			t.add(g.Newest.Service, operator.Amount{Count: g.Count, More: g.More}.String(), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause,
-				formatTime(g.LastFailed), g.Subscriber)
+				formatTime(g.LastFailed), describeFailedIn(g))
 		}
 		if all.Rest.Count > 0 {
 			t.add("", strconv.Itoa(all.Rest.Count), "", "", "", formatTime(all.Rest.Oldest), "", "(other causes; narrow the filter to see them)", "", "")
@@ -54,6 +55,13 @@ func (a *app) failuresCommand() *cobra.Command {
 		return a.print(all, t.withoutEmpty("SERVICE", "LAST FAILED", "SUBSCRIPTION"))
 	})
 	return cmd
+}
+
+func describeFailedIn(g *operator.FailureGroup) string {
+	if g.Newest.SubscriptionGone {
+		return strings.TrimSpace(g.Subscriber + " (removed)")
+	}
+	return g.Subscriber
 }
 
 type serviceFailures struct {

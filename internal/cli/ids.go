@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,12 +36,34 @@ func (c *change) stepsForIDs(ctx context.Context, all *services, ids []string) (
 	}
 	for _, s := range selections {
 		for _, f := range perBox(c.filter) {
+			if err := s.db.sortOldestFirst(ctx, f.Box, s.rowIDs[f.Box]); err != nil {
+				return nil, err
+			}
 			for f.IDs = range slices.Chunk(s.rowIDs[f.Box], storage.MaxPage) {
 				steps = append(steps, step{db: s.db, filter: f})
 			}
 		}
 	}
 	return steps, nil
+}
+
+// sortOldestFirst sorts ids that take several steps. Within one, the operator keeps the order of keys.
+func (db database) sortOldestFirst(ctx context.Context, box operator.Box, ids []storage.ID) error {
+	if len(ids) <= storage.MaxPage {
+		return nil
+	}
+	seqs := make(map[storage.ID]int64, len(ids))
+	for part := range slices.Chunk(ids, storage.MaxPage) {
+		l, err := db.store.List(ctx, operator.Filter{Box: box, IDs: part}, storage.Page{Limit: storage.MaxPage})
+		if err != nil {
+			return err
+		}
+		for _, row := range l.Rows {
+			seqs[row.ID] = row.Position.Seq
+		}
+	}
+	slices.SortFunc(ids, func(a, b storage.ID) int { return cmp.Compare(seqs[a], seqs[b]) })
+	return nil
 }
 
 func (c *change) selectRows(ctx context.Context, db database, ids []string) (s selection, err error) {

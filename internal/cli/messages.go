@@ -208,7 +208,7 @@ func (a *app) printState(m *operator.Message) {
 		note = strings.TrimSpace(note + "\nrejected: its error has ruled out another attempt")
 	}
 	if m.Edited {
-		note = "edited: an operator has replaced its body; see gocap audit\n" + note
+		note = "edited: an operator has replaced its body; see the audit log\n" + note
 	}
 	expires := formatTime(m.ExpiresAt)
 	if m.Finished() && m.ExpiresAt.IsZero() {

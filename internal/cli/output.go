@@ -46,10 +46,16 @@ func (a *app) linef(format string, args ...any) {
 	_, _ = fmt.Fprintln(a.out, escape(fmt.Sprintf(format, args...)))
 }
 
-// notef prints a line to standard error, after the result so far.
+// notef prints a line to standard error, after the result so far. The commands that it suggests get the flags that
+// select the tables.
 func (a *app) notef(format string, args ...any) {
+	a.note(a.withLocation(fmt.Sprintf(format, args...), ""))
+}
+
+// note is notef for a complete text.
+func (a *app) note(text string) {
 	_ = a.out.Flush()
-	_, _ = fmt.Fprintln(a.env.Stderr, escape(fmt.Sprintf(format, args...)))
+	_, _ = fmt.Fprintln(a.env.Stderr, escape(text))
 }
 
 // printJSON prints a value on one line.

@@ -39,6 +39,7 @@ The exit code is 3 if there are differences, or if none of the messages could be
 		if loc.address = cmp.Or(loc.address, a.env.Getenv("GOCAP_CONSUMER_DB")); loc.address == "" {
 			return exitf(ExitUsage, "the consumer's database is not given; pass --consumer-db or set GOCAP_CONSUMER_DB")
 		}
+		consumerArgs := a.consumerArgs(loc)
 		if all, err := a.locations(); err == nil && indexOf(all, loc.address) >= 0 {
 			named := all[indexOf(all, loc.address)]
 			loc = location{address: named.address, schema: cmp.Or(loc.schema, named.schema), prefix: cmp.Or(loc.prefix, named.prefix)}
@@ -50,19 +51,37 @@ The exit code is 3 if there are differences, or if none of the messages could be
 		}
 		consumer, err := a.openTables(ctx, loc)
 		if err != nil {
-			return fmt.Errorf("the consumer's database: %w", err)
+			return otherTablesError{fmt.Errorf("the consumer's database: %w", err), consumerArgs}
 		}
 		defer consumer.close()
 		report, err := r.compare(ctx, publisher, consumer)
 		if err != nil {
 			return err
 		}
-		return a.printReconciliation(report)
+		return a.printReconciliation(report, consumerArgs)
 	})
 	return cmd
 }
 
-func (a *app) printReconciliation(r reconciliation) error {
+// consumerArgs returns the flags with which another command selects the consumer's tables.
+func (a *app) consumerArgs(loc location) string {
+	where := locationFlags{addresses: listFlag{loc.address}}
+	prefix := ""
+	if all, err := a.locations(); err == nil && indexOf(all, loc.address) >= 0 {
+		where = locationFlags{addresses: a.where.addresses, schemas: a.where.schemas, prefixes: a.where.prefixes}
+		where.service = onceFlag(loc.address)
+		prefix = loc.address + "="
+	}
+	if loc.schema != "" {
+		where.schemas = append(slices.Clip(where.schemas), prefix+loc.schema)
+	}
+	if loc.prefix != "" {
+		where.prefixes = append(slices.Clip(where.prefixes), prefix+loc.prefix)
+	}
+	return where.args("")
+}
+
+func (a *app) printReconciliation(r reconciliation, consumerArgs string) error {
 	var t table
 	if len(r.Differences) > 0 {
 		t.add("MESSAGE ID", "TOPIC", "PUBLISHED", "GROUP", "FINDING", "STATE", "LAST ERROR")
@@ -77,14 +96,15 @@ func (a *app) printReconciliation(r reconciliation) error {
 	}
 	a.notef("Compared %s that the outbox holds from %s to %s: %d fully handled.", plural(r.Compared, "message"), formatTime(r.Since), formatTime(r.Until), r.Handled)
 	advice := map[differenceKind]string{
-		notSent:    "run 'gocap doctor' on the publisher's database.",
-		notHandled: "run 'gocap doctor' on the consumer's database.",
-		notReceived: fmt.Sprintf("they wait in the broker or were lost (assuming that inbox rows are kept for %s). "+
-			"Run 'gocap doctor' on the consumer's database to find a paused group. To send one again: gocap replay --box published --for-group GROUP ID", r.Retention.Round(time.Second)),
+		notSent:    a.withLocation("check the publisher's database with: gocap doctor", ""),
+		notHandled: withArgs("check the consumer's database with: gocap doctor", consumerArgs),
+		notReceived: fmt.Sprintf("they wait in the broker or were lost (assuming that inbox rows are kept for %s). ", r.Retention.Round(time.Second)) +
+			withArgs("Run 'gocap doctor' to find a paused group. ", consumerArgs) +
+			a.withLocation("To send one again: gocap replay --box published --for-group GROUP ID", ""),
 		unknown: "they may have been handled and have expired from the inbox, so sending them again can repeat their effects.",
 	}
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {
-		a.notef("%d %s: %s", counts[kind], kind, advice[kind])
+		a.note(fmt.Sprintf("%d %s: %s", counts[kind], kind, advice[kind]))
 	}
 	for _, topic := range slices.Sorted(maps.Keys(r.SkippedTopics)) {
 		a.notef("Skipped %s of topic %s, for which no inbox is known; --topic compares them.", plural(r.SkippedTopics[topic], "message"), topic)

@@ -38,7 +38,7 @@ func (a *app) printWaiting(m fullMessage) {
 	for _, r := range m.Waiting {
 		reason, remedy := describeWait(m.Message, r)
 		a.linef("  %s.", reason)
-		if r.Blocker != nil {
+		if r.Kind == operator.WaitKey {
 			r.Error = r.Blocker.LastError
 		}
 		if r.Error != "" {
@@ -67,10 +67,10 @@ func (a *app) printWaiting(m fullMessage) {
 }
 
 func (a *app) printNextStep(command, service string) {
-	if service != "" {
+	if service = cmp.Or(service, string(a.where.service)); service != "" {
 		command += " --service " + shellQuote(service)
 	}
-	a.linef("    Next step: gocap %s", command)
+	a.linef("    Next step: gocap %s%s", a.where.tableArgs(), command)
 }
 
 // pausedGroups returns the paused groups for which a message waits in the broker. An unsent one waits for none.
@@ -121,6 +121,12 @@ func describeWait(m *operator.Message, r operator.WaitReason) (reason, remedy st
 			where = " in subscription " + b.Subscriber
 		}
 		return fmt.Sprintf("An earlier message with its key has not finished%s: %s %s is %s", where, b.Topic, b.MessageID, cmp.Or(stateNote(b), b.State.String())), "show " + b.ID
+	case operator.WaitSiblingPaused:
+		return fmt.Sprintf("Its key waits for subscription %s, which is paused %s", r.Blocker.Subscriber, describePause(r.Pause)),
+			"resume " + shellQuote(m.Group) + " --subscriber " + shellQuote(r.Blocker.Subscriber)
+	case operator.WaitSiblingBreaker:
+		return fmt.Sprintf("Its key waits for subscription %s, whose circuit breaker has been open since %s", r.Blocker.Subscriber, formatTime(r.Since)),
+			"failures --state retrying --group " + shellQuote(m.Group) + " --subscriber " + shellQuote(r.Blocker.Subscriber)
 	case operator.WaitGroupPaused:
 		return "Its group is paused " + describePause(r.Pause), "resume " + shellQuote(m.Group)
 	case operator.WaitSubscriptionPaused:

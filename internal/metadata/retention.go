@@ -25,6 +25,16 @@ type Retention struct {
 	Until time.Time `json:"until"`
 }
 
+// retentionRefresh is how often a running instance extends its Retention, and so how exact Retention.LastSeen is.
+const retentionRefresh = time.Minute
+
+// retentionLead is how far Until is ahead of its write. The next write may be late, and the database's clock may differ.
+// It is part of the stored format.
+const retentionLead = 2 * time.Hour
+
+// LastSeen returns when such an instance has last written the entry. Releases up to 0.14.0 wrote it once an hour.
+func (r Retention) LastSeen() time.Time { return r.Until.Add(-retentionLead) }
+
 func (r Retention) id() storage.ID {
 	return ids.Derived(Retentions, fmt.Sprintf("%q %d %d", r.Groups, r.SucceedMessageExpiredAfter, r.KeepOnlyIDsFor))
 }
@@ -39,20 +49,23 @@ func (t *Topology) flushRetention(ctx context.Context) error {
 	r := t.retention
 	r.Groups = slices.Sorted(maps.Keys(t.groups))
 	id := r.id()
-	if time.Since(t.written[id]) < topologyRefresh {
+	if time.Since(t.written[id]) < retentionRefresh {
 		return nil
 	}
 	table := Open[Retention](t.store, Retentions)
-	all, err := table.All(ctx)
-	if err != nil {
-		return err
-	}
-	for _, stored := range all {
-		if stored.id() == id && stored.From.Before(r.From) {
-			r.From = stored.From
+	if t.written[id].IsZero() {
+		all, err := table.All(ctx)
+		if err != nil {
+			return err
 		}
+		for _, stored := range all {
+			if stored.id() == id && stored.From.Before(r.From) {
+				r.From = stored.From
+			}
+		}
+		t.retention.From = r.From
 	}
-	r.Until = time.Now().Add(2 * topologyRefresh) // the next write may be late, and the database's clock may differ
+	r.Until = time.Now().Add(retentionLead)
 	if err := table.Put(ctx, id.String(), r, AuditRetention); err != nil {
 		return err
 	}

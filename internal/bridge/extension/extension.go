@@ -67,6 +67,12 @@ type Describer interface {
 	SagaDefinition() string
 }
 
+// Participant is optional on an Extension, and sets operator.Subscription.SagaParticipant.
+type Participant interface {
+	// IsSagaParticipant only marks the type.
+	IsSagaParticipant()
+}
+
 // Subscription is the one that brought an extension, with the bus's prefixes.
 type Subscription struct{ Group, Name, Topic string }
 

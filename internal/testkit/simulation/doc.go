@@ -14,5 +14,6 @@
 //
 // Releases that change subscriptions have a smaller world of their own: plan draws them, fleet deploys
 // them, and check_plan judges the result. So have processes that each run a memqueue: jobplan draws them, and
-// jobs runs and judges them. The file retries has all of that for operators' retries beside traffic.
+// jobs runs and judges them. The file retries has all of that for operators' retries beside traffic, and
+// siblingrepairs for bulk changes and retries among siblings.
 package simulation

@@ -47,6 +47,11 @@ func TestSimulationOfJobProcesses(t *testing.T) {
 	runSeeds(t, 5, drawJobPlan, simulateJobs)
 }
 
+func TestSimulationOfSiblingRepairs(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, 5, drawRepairPlan, simulateRepairs)
+}
+
 // runSeeds runs the selected seeds, or else the default number divided by divisor.
 func runSeeds[S fmt.Stringer](t *testing.T, divisor uint64, draw func(seed uint64) S, run func(context.Context, S, *report)) {
 	t.Helper()
