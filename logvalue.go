@@ -24,6 +24,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Bool("ValidateMessages", o.ValidateMessages),
 		slog.Bool("MapForeign", o.MapForeign != nil),
 		slog.Any("ForeignTopics", o.ForeignTopics),
+		slog.Bool("OrderPerTopic", o.OrderPerTopic),
 		slog.String("Logger", kindOf(o.Logger)),
 		slog.String("Version", o.Version),
 		slog.Any("AlsoVersions", o.AlsoVersions),

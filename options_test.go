@@ -50,7 +50,7 @@ func zeroIsDefault() []string {
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "TenantHeader", "OptionalTopics", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "KeepOnlyIDsFor", "SkipMigrations",
-		"ValidateMessages", "MapForeign", "ForeignTopics", "Schedules", "Timers", "Encryption", "DefaultGroupName", "FailedMessageExpiredAfter",
+		"ValidateMessages", "MapForeign", "ForeignTopics", "OrderPerTopic", "Schedules", "Timers", "Encryption", "DefaultGroupName", "FailedMessageExpiredAfter",
 	}
 }
 

@@ -76,6 +76,7 @@ func Module(p ModuleParams) (ModuleResult, error) {
 // options puts together what is given in Options and by the container.
 func (p ModuleParams) options() (Options, error) {
 	o := p.Options
+	wrapper := takeTestWrapper(&o)
 	err := errors.Join(
 		pick(&o.Storage, p.Storage, "Storage", "storage.Storage"),
 		pick(&o.Transport, p.Transport, "Transport", "transport.Transport"),
@@ -83,6 +84,9 @@ func (p ModuleParams) options() (Options, error) {
 		required(o.Storage, "Storage", "storage.Storage"),
 		required(o.Transport, "Transport", "transport.Transport"),
 	)
+	if wrapper != nil && o.Transport != nil {
+		o.Transport = wrapper.WrapProvided(o.Transport)
+	}
 	o.Subscriptions = slices.Concat(o.Subscriptions, p.Subscriptions)
 	o.Schedules = slices.Concat(o.Schedules, p.Schedules)
 	return o, err

@@ -1,6 +1,8 @@
 package subscribe
 
 import (
+	"slices"
+
 	"github.com/capbus/gocap/internal/bridge/extension"
 	"github.com/capbus/gocap/internal/bridge/hidden"
 	"github.com/capbus/gocap/internal/consumer"
@@ -16,6 +18,21 @@ var _ hidden.Owner[libraryAccess] = (*Registry)(nil)
 // Use returns the subscriptions of r, and locks it until release is called. It returns ErrRegistryInUse if r is locked.
 func (libraryAccess) Use(r *Registry) (subs []Subscription, release func(), err error) {
 	return r.use()
+}
+
+// Available returns the subscriptions that Use would return now. There are none while a bus serves r.
+func (libraryAccess) Available(r *Registry) []Subscription {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.inUse {
+		return nil
+	}
+	return slices.Clone(r.subs)
+}
+
+// OrderAcrossTopics says what would go wrong with the default order if each topic had an order of its own, or returns "".
+func (libraryAccess) OrderAcrossTopics(subs []Subscription, defaultGroup string, wildcards bool) string {
+	return orderAcrossTopics(subs, defaultGroup, wildcards)
 }
 
 // Capture returns the subscriptions that are added to r while f runs. r does not get them.

@@ -1,8 +1,13 @@
 package subscribe
 
 import (
+	"cmp"
+	"fmt"
+
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/message/pattern"
 	"github.com/capbus/gocap/internal/message/sibling"
+	"github.com/capbus/gocap/transport"
 )
 
 // linkSiblings extends the default order to the other subscriptions of a group. It does so only if messages of
@@ -31,4 +36,28 @@ func (c *routeBuilder) linkSiblings(routes []consumer.Route) {
 			rt.Siblings = sets[rt.Group]
 		}
 	}
+}
+
+// orderAcrossTopics describes the first order that the subscriptions expect across topics, or returns "" if there is none.
+// It leaves out those that Start refuses for lack of a group or of wildcards.
+func orderAcrossTopics(subs []Subscription, defaultGroup string, wildcards bool) string {
+	groups := map[string][]Subscription{}
+	var firstPattern string
+	for _, s := range subs {
+		s.group = cmp.Or(s.group, defaultGroup)
+		isPattern := transport.IsPattern(s.topic)
+		if !s.ordersByDefault() || s.group == "" || isPattern && !wildcards {
+			continue
+		}
+		for _, earlier := range groups[s.group] {
+			if !pattern.Overlap(earlier.topic, s.topic) {
+				return fmt.Sprintf("a message for subscription %s could be handled before an earlier one with its key for subscription %s", s, earlier)
+			}
+		}
+		groups[s.group] = append(groups[s.group], s)
+		if isPattern && firstPattern == "" {
+			firstPattern = fmt.Sprintf("subscription %s could handle a message before an earlier one with its key and another topic", s)
+		}
+	}
+	return firstPattern
 }

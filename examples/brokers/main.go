@@ -40,20 +40,23 @@ func main() {
 	}
 }
 
+// sharedTopic carries all topics on the brokers that would otherwise order each by itself.
+const sharedTopic = "shop"
+
 // newTransport is the only code that depends on the broker.
 func newTransport(name, address string) (transport.Transport, error) {
 	switch name {
 	case "memory":
 		return memqueue.New(memqueue.Config{}), nil
 	case "kafka":
-		return kafka.New(kafka.Config{Brokers: address}), nil
+		return kafka.New(kafka.Config{Brokers: address, Topic: sharedTopic}), nil
 	case "nats":
 		// A single server needs AllowLoss. On a cluster, leave it out.
 		return nats.New(nats.Config{URL: address, AllowLoss: true}), nil
 	case "rabbitmq":
 		return rabbitmq.New(rabbitmq.Config{URL: address}), nil
 	case "redis":
-		return redis.New(redis.Config{URL: address}), nil
+		return redis.New(redis.Config{URL: address, Stream: sharedTopic}), nil
 	case "rocketmq":
 		return rocketmq.New(rocketmq.Config{URL: address}), nil
 	case "sqs":
@@ -64,7 +67,7 @@ func newTransport(name, address string) (transport.Transport, error) {
 				return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
 			}),
 		}
-		return sqs.New(sqs.Config{AWS: simulator, Account: "123456789012"}), nil
+		return sqs.New(sqs.Config{AWS: simulator, Account: "123456789012", Topic: sharedTopic}), nil
 	}
 	return nil, fmt.Errorf("unknown transport %q; use memory, kafka, nats, rabbitmq, redis, rocketmq or sqs", name)
 }
@@ -88,13 +91,17 @@ func run(name, address, database string) (err error) {
 	defer func() { err = errors.Join(err, store.Close()) }()
 
 	orderID := cap.NewID()
-	cap.Subscribe("order.changed", func(_ context.Context, change statusChange) error {
+	track := func(_ context.Context, change statusChange) error {
 		fmt.Println("order", change.Status)
 		if change == (statusChange{orderID, "shipped"}) {
 			finish()
 		}
 		return nil
-	})
+	}
+	// The messages of an order have one key, so these handlers run in the order of publishing.
+	cap.Subscribe("order.placed", track)
+	cap.Subscribe("order.paid", track)
+	cap.Subscribe("order.shipped", track)
 
 	bus, err := cap.New(cap.Options{Storage: store, Transport: tr, DefaultGroupName: "tracking"})
 	if err != nil {
@@ -106,7 +113,7 @@ func run(name, address, database string) (err error) {
 	defer func() { err = errors.Join(err, bus.Stop(context.WithoutCancel(ctx))) }()
 	for _, status := range []string{"placed", "paid", "shipped"} {
 		err := bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
-			return bus.Publish(ctx, tx, "order.changed", statusChange{orderID, status}, cap.WithKey(orderID))
+			return bus.Publish(ctx, tx, "order."+status, statusChange{orderID, status}, cap.WithKey(orderID))
 		})
 		if err != nil {
 			return err

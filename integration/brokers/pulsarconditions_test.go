@@ -27,6 +27,10 @@ func pulsarLayouts() []layout {
 	return []layout{with("pulsar", ""), with("pulsar-shared", "all")}
 }
 
+func addPulsarOfCAP(layouts map[string]func() closable) {
+	layouts["pulsar-cap"] = func() closable { return pulsar.New(pulsar.Config{WithoutAdmin: true, DotNetCAP: true}) }
+}
+
 func pulsarMatrix() []matrixTransport {
 	return []matrixTransport{{
 		name: "pulsar",

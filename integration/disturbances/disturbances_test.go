@@ -45,6 +45,11 @@ func scenarios() map[string]scenario {
 		"mongodb":        {mongoWrite, []string{"runs twice", "wrap the handler in mongodb.Handle"}},
 		"other group":    {otherGroup, []string{`group "billing") is handled after`, "Groups do not wait"}},
 		"blocked write":  {blockedWrite, []string{"writes outside its open inbox transaction"}},
+
+		"siblings per topic":     {siblingsPerTopic, []string{`message 1 of topic "order.placed"`, "With Options.OrderPerTopic"}},
+		"pattern per topic":      {patternPerTopic, []string{`message 1 of topic "order.placed"`, "With Options.OrderPerTopic"}},
+		"shared order per topic": {sharedOrderPerTopic, []string{`order.placed" (handler`, "With Options.OrderPerTopic"}},
+		"fx per topic":           {providedTransportPerTopic, []string{`message 1 of topic "order.placed"`, "With Options.OrderPerTopic"}},
 	}
 }
 

@@ -37,7 +37,11 @@ func TestJavaService(t *testing.T) {
 		cfg := kafka.Config{Brokers: testenv.Kafka(t), Prefix: "java" + cap.NewID()[24:] + ".", Partitions: 1}
 		tr := kafka.New(cfg)
 		t.Cleanup(func() { harness.Must(t, tr.Close()) })
-		workWithWarehouse(t, func(o *cap.Options) { o.Transport = tr }, "-cp", classPath, "-Dbrokers="+cfg.Brokers, "-Dprefix="+cfg.Prefix, "warehouse.KafkaWarehouse")
+		onKafka := func(o *cap.Options) {
+			o.Transport = tr
+			o.OrderPerTopic = true
+		}
+		workWithWarehouse(t, onKafka, "-cp", classPath, "-Dbrokers="+cfg.Brokers, "-Dprefix="+cfg.Prefix, "warehouse.KafkaWarehouse")
 	})
 }
 

@@ -188,6 +188,7 @@ func (c *child) open() (end func() error, err error) {
 		Logger:         slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo})),
 		FallbackWindow: lease, PollInterval: 200 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
 		ImmediateRetries: 1, Concurrency: 4, SkipMigrations: true, StopTimeout: 15 * time.Second,
+		OrderPerTopic:             true,
 		KeyRun:                    keyRun(os.Getpid()),
 		MaxOrderedBacklog:         60,
 		MaxInboxBacklog:           50,          // reached after an outage

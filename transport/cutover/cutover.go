@@ -40,6 +40,8 @@ type Transport struct {
 	cfg     Config
 	sending *side
 	other   *side
+	// conflict says why the two cannot receive beside each other.
+	conflict error
 	// missed is when prepare last found the other side unavailable. It does not wait for each group.
 	missed atomic.Pointer[time.Time]
 }
@@ -58,7 +60,22 @@ func (s *side) String() string { return fmt.Sprintf("%s (%s)", s.Traits().Name, 
 func New(cfg Config) *Transport {
 	cfg.QuietPeriod = cmp.Or(cfg.QuietPeriod, time.Minute)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
-	return &Transport{cfg: cfg, sending: &side{Transport: cfg.SendTo, field: "SendTo"}, other: &side{Transport: cfg.AlsoReceive, field: "AlsoReceive"}}
+	return &Transport{
+		cfg: cfg, sending: &side{Transport: cfg.SendTo, field: "SendTo"}, other: &side{Transport: cfg.AlsoReceive, field: "AlsoReceive"},
+		conflict: cmp.Or(introduce(cfg.SendTo, cfg.AlsoReceive), introduce(cfg.AlsoReceive, cfg.SendTo)),
+	}
+}
+
+// neighbor is a transport that must know of another layout on the same broker.
+type neighbor interface {
+	ReceiveBeside(other transport.Transport) error
+}
+
+func introduce(t, other transport.Transport) error {
+	if n, ok := transport.As[neighbor](t); ok {
+		return n.ReceiveBeside(other)
+	}
+	return nil
 }
 
 func (t *Transport) sides() [2]*side { return [2]*side{t.sending, t.other} }
@@ -73,7 +90,7 @@ func (t *Transport) Validate() error {
 			errs = append(errs, v.Validate())
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, t.conflict)...)
 }
 
 // Traits implements transport.Transport with what both brokers can do. There is no Destination, so
@@ -91,7 +108,8 @@ func (t *Transport) Traits() transport.Traits {
 		Wildcards:   a.Wildcards && b.Wildcards, Competing: a.Competing && b.Competing,
 		OrderPerTopic: a.OrderPerTopic || b.OrderPerTopic, HoldsUp: a.HoldsUp || b.HoldsUp, NoQueue: a.NoQueue || b.NoQueue,
 		NeedsReceiver: a.NeedsReceiver || b.NeedsReceiver, QueuePerTopic: a.QueuePerTopic || b.QueuePerTopic,
-		InFlight: limit(a.InFlight, b.InFlight), MaxTopic: limit(a.MaxTopic, b.MaxTopic), MaxMessage: limit(a.MaxMessage, b.MaxMessage),
+		SharedTopicSetting: cmp.Or(a.SharedTopicSetting, b.SharedTopicSetting),
+		InFlight:           limit(a.InFlight, b.InFlight), MaxTopic: limit(a.MaxTopic, b.MaxTopic), MaxMessage: limit(a.MaxMessage, b.MaxMessage),
 	}
 }
 

@@ -76,13 +76,17 @@ func (t *Transport) Traits() transport.Traits {
 		u.Hosts = nil // they may be part of a password
 	}
 	hosts := strings.Join(slices.Sorted(slices.Values(u.Hosts)), ",")
+	var setting string
+	if t.cfg.Topic == "" && !t.cfg.DotNetCAP {
+		setting = "pulsar.Config.Topic"
+	}
 	return transport.Traits{
 		Name:        "pulsar",
 		Destination: cmp.Or(t.cfg.Destination, "pulsar://"+hosts+"/"+t.cfg.Namespace+"/"+t.prefix+t.cfg.Topic),
 		Routing:     !t.cfg.WithoutAdmin,
 		Wildcards:   t.cfg.Topic != "",
 		Partitioned: !t.cfg.DotNetCAP, OrderPerTopic: t.cfg.Topic == "",
-		MaxMessage: t.cfg.MaxMessageBytes,
+		MaxMessage: t.cfg.MaxMessageBytes, SharedTopicSetting: setting,
 	}
 }
 

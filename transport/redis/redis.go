@@ -68,12 +68,25 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 
 // Traits implements transport.Transport.
 func (t *Transport) Traits() transport.Traits {
+	var setting string
+	if t.cfg.Stream == "" && !t.cfg.DotNetCAP {
+		setting = "redis.Config.Stream"
+	}
 	return transport.Traits{
 		Name:        "redis",
 		Destination: cmp.Or(t.cfg.Destination, "redis://"+t.address+"/"+t.cfg.Prefix+t.cfg.Stream),
 		Ordered:     true, SingleActive: true, Competing: true, OrderPerTopic: t.cfg.Stream == "", Wildcards: true,
-		PipelinesKeys: true, MaxMessage: t.cfg.MaxMessageBytes,
+		PipelinesKeys: true, MaxMessage: t.cfg.MaxMessageBytes, SharedTopicSetting: setting,
 	}
+}
+
+// ReceiveBeside is called by package cutover. It refuses a transport with which this one would compete for the leases of ordered groups.
+func (t *Transport) ReceiveBeside(other transport.Transport) error {
+	if o, ok := transport.As[*Transport](other); ok && o.address == t.address && o.cfg.Prefix == t.cfg.Prefix {
+		return errors.New("redis: both transports have the same server and prefix, so an ordered group " +
+			"would receive from only one of them; give the new one another Config.Prefix")
+	}
+	return nil
 }
 
 // Close closes the connections. Call it after the bus has stopped.

@@ -92,12 +92,16 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 // Traits implements transport.Transport.
 func (t *Transport) Traits() transport.Traits {
 	shared, fifo := t.cfg.Topic != "", !t.cfg.DotNetCAP
+	var setting string
+	if fifo && !shared {
+		setting = "sqs.Config.Topic"
+	}
 	return transport.Traits{
 		Name:        "sqs",
 		Destination: cmp.Or(t.cfg.Destination, t.arn("sns", t.topicName(""))),
 		Partitioned: fifo, Competing: !fifo, OrderPerTopic: fifo && !shared, Wildcards: shared,
 		Routing:    fifo && !shared && !t.cfg.Existing,
-		MaxMessage: maxMessageBytes,
+		MaxMessage: maxMessageBytes, SharedTopicSetting: setting,
 	}
 }
 

@@ -38,6 +38,7 @@ func Options(s storage.Storage, tr transport.Transport, change ...func(*cap.Opti
 		Logger:         slog.New(slog.NewTextHandler(LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: ShortLease, PollInterval: 100 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
 		ImmediateRetries: 1, Concurrency: 4,
+		OrderPerTopic: tr != nil && tr.Traits().SharedTopicSetting != "", // the test has chosen the layout
 	}
 	for _, f := range change {
 		f(&opts)

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"reflect"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -171,6 +172,10 @@ func Run(ctx context.Context, features Features) (err error) {
 	opts := cap.Options{
 		Storage: s.db.Storage(), Transport: tr, Version: s.Broker.Version, FallbackWindow: cmp.Or(s.Lease, Lease), PollInterval: poll, Concurrency: 3,
 		ImmediateRetries: -1, FailedRetryInterval: time.Second, FailedRetryCount: 1000,
+	}
+	// This is the upgrade step on separate topics. Older releases lack the field.
+	if perTopic := reflect.ValueOf(&opts).Elem().FieldByName("OrderPerTopic"); perTopic.IsValid() {
+		perTopic.SetBool(true)
 	}
 	for _, group := range s.Groups {
 		opts.Subscriptions = append(opts.Subscriptions, groups[group]...)

@@ -112,6 +112,7 @@ func (p *process) options() cap.Options {
 		Concurrency:             p.workers,
 		ConsumerCount:           p.consumerCount,
 		KeyRun:                  p.keyRun,
+		OrderPerTopic:           p.release != release{}, // it comes and goes with other changes, and must alter nothing here
 		MaxInFlightBytes:        p.maxInFlightBytes,
 		MaxInboxBacklog:         p.maxInboxBacklog,
 		EngineConnections:       p.engineConnections,
