@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/bench/internal/compare"
 	"github.com/capbus/gocap/bench/internal/drain"
+	"github.com/capbus/gocap/bench/internal/layouts"
 	"github.com/capbus/gocap/bench/internal/sagas"
 	"github.com/capbus/gocap/bench/internal/workers"
 )
@@ -29,6 +30,7 @@ func subcommands() []subcommand {
 		{"compare", "throughput and latency against a hand-written baseline, Watermill and River", compare.Run},
 		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
 		{"figures", "all published figures, in one sitting", compare.RunFigures},
+		{"layouts", "one shared topic against separate ones, on Kafka and Redis", layouts.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
