@@ -75,6 +75,15 @@ func (b *keyBounds) learn(load dialect.HeadLoad, begun time.Time, found [][]dial
 		b.rotated = now
 	}
 	for i, q := range load.Queries {
+		// A key without rows stays known, because each poll of a sibling would otherwise read all its finished rows.
+		for _, key := range q.Keys {
+			k := queueKey{q.Group, q.Subscriber, key}
+			_, skipped := load.From[dialect.QueryKey{Query: i, Key: key}]
+			if bound := b.get(k); bound.rows >= busyKeyRows && !skipped {
+				bound.verified = begun
+				b.newer[k] = bound
+			}
+		}
 		for rows := found[i]; len(rows) > 0; {
 			head, n := rows[0], 1
 			for n < len(rows) && rows[n].Key == head.Key {

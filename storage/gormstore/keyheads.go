@@ -10,14 +10,14 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// The index of keys begins with the subscriber. So KeyHeads either looks each key up in each subscription, or reads
-// the entries of many subscriptions, which costs about a tenth of a lookup each.
+// The index of keys begins with the subscriber, so KeyHeads looks each key up in each subscription. If there are many
+// subscriptions, reading their entries is quicker while each has few. So a key costs at most entriesPerLookup entries in a
+// subscription, apart from one scan that finds a backlog.
 const (
-	// Up to this many subscriptions get lookups, if one statement can make them all, and otherwise up to the second.
-	lookedUpTogether, lookedUpApart = 16, 2
-	// fewLookups cost no more than the planning of a scan.
-	fewLookups = 128
-	// A scan reads this many entries, and some more for each key. It leaves the subscription in which it ends to lookups.
+	fewSubscribers   = 16
+	fewLookups       = 400
+	entriesPerLookup = 4
+	// A scan reads at most this many entries, and some more for each key.
 	scannedEntries, scannedPerKey = 4096, 16
 )
 
@@ -39,36 +39,30 @@ func (s *Store) KeyHeads(ctx context.Context, q storage.KeyHeadQuery) ([]storage
 }
 
 func (s *Store) keyHeads(ctx context.Context, q storage.KeyHeadQuery, into *[]storage.KeyHead) error {
-	var crowded []string
-	for !s.prefersLookups(q) {
-		last, complete, err := s.scanForKeys(ctx, q, into)
-		if err != nil {
+	worthALookup := entriesPerLookup * len(q.Keys) // the entries of one subscription
+	for len(q.Subscribers) > fewSubscribers && len(q.Subscribers)*len(q.Keys) > fewLookups {
+		most := min(worthALookup*len(q.Subscribers), scannedEntries+scannedPerKey*len(q.Keys))
+		last, complete, err := s.scanForKeys(ctx, q, most, into)
+		if err != nil || complete {
 			return err
 		}
-		next, isWanted := slices.BinarySearch(q.Subscribers, last)
-		switch {
-		case complete:
-			next = len(q.Subscribers)
-		case isWanted:
-			crowded = append(crowded, last)
-			next++
+		passed, _ := slices.BinarySearch(q.Subscribers, last)
+		q.Subscribers = q.Subscribers[passed:]
+		if passed*worthALookup < most {
+			break
 		}
-		q.Subscribers = q.Subscribers[next:]
 	}
-	q.Subscribers = append(crowded, q.Subscribers...)
-	return s.lookUpKeys(ctx, q, into)
-}
-
-func (s *Store) prefersLookups(q storage.KeyHeadQuery) bool {
-	if _, together := s.d.(dialect.HeadLoader); together {
-		return len(q.Subscribers) <= lookedUpTogether || len(q.Subscribers)*len(q.Keys) <= fewLookups
+	part := q
+	for part.Subscribers = range slices.Chunk(q.Subscribers, dialect.MaxRows) {
+		if err := s.lookUpKeys(ctx, part, into); err != nil {
+			return err
+		}
 	}
-	return len(q.Subscribers) <= lookedUpApart
+	return nil
 }
 
 // scanForKeys adds the heads that one scan finds. Unless that is complete, it leaves out those of the last subscriber.
-func (s *Store) scanForKeys(ctx context.Context, q storage.KeyHeadQuery, into *[]storage.KeyHead) (last string, complete bool, _ error) {
-	most := scannedEntries + scannedPerKey*len(q.Keys)
+func (s *Store) scanForKeys(ctx context.Context, q storage.KeyHeadQuery, most int, into *[]storage.KeyHead) (last string, complete bool, _ error) {
 	err := s.operatorSQL(storage.Inbox).ScanForKeys(q, most).Each(ctx, s.reads, func(rows *sql.Rows) error {
 		var scanned int
 		var lastScanned, subscriber, key, id sql.RawBytes
@@ -86,19 +80,23 @@ func (s *Store) scanForKeys(ctx context.Context, q storage.KeyHeadQuery, into *[
 	return last, complete, err
 }
 
-func (s *Store) lookUpKeys(ctx context.Context, q storage.KeyHeadQuery, into *[]storage.KeyHead) (err error) {
+func (s *Store) lookUpKeys(ctx context.Context, q storage.KeyHeadQuery, into *[]storage.KeyHead) error {
+	if d, ok := s.d.(dialect.KeyHeadFinder); ok {
+		return d.KeyHeads(q).Each(ctx, s.reads, func(rows *sql.Rows) error {
+			var head storage.KeyHead
+			var id sql.RawBytes
+			err := rows.Scan(&head.Subscriber, &head.Key, &head.Seq, &id)
+			copy(head.ID[:], id)
+			*into = append(*into, head)
+			return err
+		})
+	}
 	queries := make([]storage.HeadQuery, len(q.Subscribers))
 	for i, subscriber := range q.Subscribers {
 		queries[i] = storage.HeadQuery{Group: q.Group, Subscriber: subscriber, Keys: q.Keys}
 	}
-	found := make([][]dialect.Head, len(queries))
-	if d, together := s.d.(dialect.HeadLoader); together && len(queries) > 0 {
-		found, _, err = d.LoadHeads(ctx, s.reads, dialect.HeadLoad{Box: storage.Inbox, Version: q.Version, Queries: queries})
-	} else {
-		for i := 0; i < len(queries) && err == nil; i++ {
-			found[i], err = s.d.Heads(ctx, s.reads, storage.Inbox, q.Version, queries[i])
-		}
-	}
+	d, _ := s.d.(dialect.HeadLoader)
+	found, _, err := d.LoadHeads(ctx, s.reads, dialect.HeadLoad{Box: storage.Inbox, Version: q.Version, Queries: queries})
 	for i, heads := range found {
 		for _, h := range heads {
 			*into = append(*into, storage.KeyHead{Subscriber: q.Subscribers[i], Key: h.Key, ID: h.ID, Seq: h.Seq})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -36,46 +37,56 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 
 // purgeRows deletes a batch of messages.
 func (s *Store) purgeRows(ctx context.Context, p storage.Purge) (deleted int64, err error) {
-	var until sql.NullInt64
+	parts := [][]int64{nil}
 	if p.Needed != nil {
-		if until, err = s.extendNeeded(ctx, p); err != nil || !until.Valid {
+		checked, err := s.extendNeeded(ctx, p)
+		if err != nil || len(checked) == 0 {
 			return 0, err
 		}
+		parts = slices.Collect(slices.Chunk(checked, dialect.MaxRows))
 	}
-	err = s.inOne(ctx, true, func(ctx context.Context, tx dialect.Conn) (err error) {
-		deleted, err = s.d.Purge(ctx, tx, p, until)
-		return err
+	err = s.inOne(ctx, len(parts) == 1, func(ctx context.Context, tx dialect.Conn) error {
+		deleted = 0
+		for _, among := range parts {
+			n, err := s.d.Purge(ctx, tx, p, among)
+			if err != nil {
+				return err
+			}
+			deleted += n
+		}
+		return nil
 	})
 	return deleted, err
 }
 
-// extendNeeded applies p.Needed to a batch, and to the rows that have expired together with its last one. It returns
-// that time in microseconds, or NULL if no row has expired. So another instance's purge cannot bring unchecked rows into the batch.
-func (s *Store) extendNeeded(ctx context.Context, p storage.Purge) (until sql.NullInt64, _ error) {
+// extendNeeded applies p.Needed to a batch, and returns the seqs of its rows. Only those may be deleted, because
+// another instance's purge could bring unchecked rows into a second reading of the batch.
+func (s *Store) extendNeeded(ctx context.Context, p storage.Purge) (checked []int64, _ error) {
 	expired, err := inspect(ctx, s, p.Box, p.Limit, func() (expired []storage.SentID, err error) {
-		err = s.operatorSQL(p.Box).LastExpiry(p).Each(ctx, s.own, func(rows *sql.Rows) error { return rows.Scan(&until) })
-		if err != nil || !until.Valid {
-			return nil, err
-		}
-		err = s.operatorSQL(p.Box).ExpiredGivenIDs(p.Version, until.Int64).Each(ctx, s.own, func(rows *sql.Rows) error {
-			var id []byte
-			var topic string
-			if err := rows.Scan(&id, &topic); err != nil {
+		checked = nil
+		err = s.operatorSQL(p.Box).ExpiredBatch(p).Each(ctx, s.own, func(rows *sql.Rows) error {
+			var seq int64
+			var id, topic sql.RawBytes
+			var isGiven bool
+			if err := rows.Scan(&seq, &id, &topic, &isGiven); err != nil {
 				return err
 			}
-			expired = append(expired, storage.SentID{ID: storage.ID(id), Topic: topic})
+			checked = append(checked, seq)
+			if isGiven {
+				expired = append(expired, storage.SentID{ID: storage.ID(id), Topic: string(topic)})
+			}
 			return nil
 		})
 		return expired, err
 	})
 	if err != nil {
-		return until, err
+		return nil, err
 	}
 	needed, err := givenid.Needed(ctx, p, expired)
 	if err != nil {
-		return until, err
+		return nil, err
 	}
-	return until, dialect.Batches(needed, dialect.MaxRows, func(ids []storage.ID) error {
+	return checked, dialect.Batches(needed, dialect.MaxRows, func(ids []storage.ID) error {
 		return s.inOne(ctx, true, func(ctx context.Context, tx dialect.Conn) error {
 			o := s.operatorSQL(p.Box)
 			set, where := o.Extend(ids, p.Extension)

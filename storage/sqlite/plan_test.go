@@ -230,3 +230,38 @@ func TestMessageIsFoundAmongManyTopics(t *testing.T) {
 		}
 	}
 }
+
+// Without statistics, SQLite expects fewer rows of a version than of a list of ids.
+func TestRowsAreFoundByTheirIDsAndNotByTheirVersion(t *testing.T) {
+	t.Parallel()
+	rec, pool, s := recorded(t)
+	member := sqltest.Join(t, s, storage.Inbox)
+	f := storage.Filter{Box: storage.Inbox, Version: sqltest.Version}
+	for n := range 100 {
+		row := sqltest.Incoming(strconv.Itoa(n))
+		row.Shared = true
+		_, err := member.Accept(t.Context(), row)
+		must(t, err)
+		f.IDs = append(f.IDs, row.ID)
+	}
+	rec.Take()
+	_, err := member.TakeOver(t.Context(), storage.Query{IDs: f.IDs})
+	must(t, err)
+	_, err = s.Control(t.Context(), storage.GiveUp, f, time.Hour)
+	must(t, err)
+	_, err = s.Change(t.Context(), storage.Delete, f)
+	must(t, err)
+	checked := 0
+	for text := range rec.Take() {
+		if !strings.Contains(text, " id IN (") {
+			continue
+		}
+		checked++
+		if plan := planOf(t, pool, text); strings.Contains(plan, "(version=?") {
+			t.Errorf("%.100s:\n%s", text, plan)
+		}
+	}
+	if checked < 3 {
+		t.Errorf("only %d statements were seen", checked)
+	}
+}

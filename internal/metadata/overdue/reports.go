@@ -42,6 +42,8 @@ type inbox struct {
 	version  string
 	reports  func() []report              // none after an error
 	siblings map[string]*sibling.Programs // by group; see siblingsIn
+	// newest is the last page of the whole inbox. With a filter, the storage could have to pass many rows.
+	newest func() (storage.Listing, error)
 }
 
 func newInbox(ctx context.Context, store storage.Storage, version string) *inbox {
@@ -49,7 +51,10 @@ func newInbox(ctx context.Context, store storage.Storage, version string) *inbox
 		reports, _ := metadata.Open[report](store, metadata.Instances).All(ctx)
 		return reports
 	}
-	return &inbox{store: store, version: version, reports: sync.OnceValue(read), siblings: map[string]*sibling.Programs{}}
+	list := func() (storage.Listing, error) {
+		return store.List(ctx, storage.Filter{Box: storage.Inbox}, storage.Page{Limit: newestRows})
+	}
+	return &inbox{store: store, version: version, reports: sync.OnceValue(read), newest: sync.OnceValues(list), siblings: map[string]*sibling.Programs{}}
 }
 
 func (in *inbox) siblingsIn(group string) *sibling.Programs {

@@ -1,8 +1,8 @@
 package overdue
 
 import (
+	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -10,84 +10,139 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// noticeable is the lateness from which rows are checked for a sibling. A busy subscription always has some due rows.
-const noticeable = time.Second
+const (
+	// noticeable is the lateness from which rows are checked for a sibling. A busy subscription always has some due rows.
+	noticeable = time.Second
+	// maxLookups bounds the pairs of a key and a subscription that are looked up for one group.
+	maxLookups = 10_000
+	// newestRows is how many of the newest rows are examined too if a subscription has many keys.
+	newestRows = 200
+)
 
 // BySubscription is storage.Inspector.WaitingBySubscription without the rows that wait for a sibling.
 func BySubscription(ctx context.Context, store storage.Storage, version string) ([]storage.SubscriptionWaiting, error) {
-	all, err := store.WaitingBySubscription(ctx, version)
-	in := newInbox(ctx, store, version)
-	for i, w := range all {
-		all[i] = in.withoutBlocked(ctx, w, all)
-	}
-	return all, err
+	return newInbox(ctx, store, version).bySubscription(ctx, nil)
 }
 
-// withoutBlocked describes a subscription by its rows that wait for no sibling. Of a long backlog it examines both
-// ends, because the oldest rows may all be blocked. After an error, it returns w.
-func (in *inbox) withoutBlocked(ctx context.Context, w storage.SubscriptionWaiting, all []storage.SubscriptionWaiting) storage.SubscriptionWaiting {
-	if w.Overdue < noticeable {
-		return w
+// bySubscription omits the subscriptions in leftOut from its result. Their rows still block others.
+func (in *inbox) bySubscription(ctx context.Context, leftOut []Subscription) ([]storage.SubscriptionWaiting, error) {
+	all, err := in.store.WaitingBySubscription(ctx, in.version)
+	isLeftOut := func(w storage.SubscriptionWaiting) bool {
+		return slices.Contains(leftOut, Subscription{w.Group, w.Subscriber})
 	}
-	siblings := slices.DeleteFunc(in.siblingsIn(w.Group).Of(w.Subscriber), func(name string) bool {
-		return !slices.ContainsFunc(all, func(other storage.SubscriptionWaiting) bool {
-			return other.Group == w.Group && other.Subscriber == name
-		})
-	})
-	if len(siblings) == 0 {
-		return w
-	}
-	free := storage.SubscriptionWaiting{Group: w.Group, Subscriber: w.Subscriber}
-	f := storage.Filter{Box: storage.Inbox, Version: in.version, Group: w.Group, Subscriber: w.Subscriber, States: []storage.State{storage.StateScheduled, storage.StateRetrying}}
-	for _, oldest := range []bool{true, false} {
-		page := storage.Page{Limit: storage.MaxPage, Oldest: oldest, Unfinished: true, SkipFinished: true}
-		for range maxPages {
-			l, err := in.store.List(ctx, f, page)
-			if err != nil {
-				return w
-			}
-			rows, err := in.unblocked(ctx, l.Rows, siblings)
-			if err != nil {
-				return w
-			}
-			for _, r := range rows {
-				if -r.DueIn > free.Overdue {
-					free.Overdue = -r.DueIn
-					free.Age = r.Age
-				}
-			}
-			switch {
-			case free.Overdue >= w.Overdue:
-				return w
-			case l.Next == 0:
-				return free
-			}
-			page.After = l.Next
+	groups := map[string]*groupRows{}
+	for i := range all {
+		w := &all[i]
+		if groups[w.Group] == nil {
+			groups[w.Group] = &groupRows{name: w.Group, heads: keyHeads{}, late: map[string]*storage.SubscriptionWaiting{}}
+		}
+		groups[w.Group].add(w)
+		if w.Overdue >= noticeable && !isLeftOut(*w) && len(in.siblingsIn(w.Group).Of(w.Subscriber)) > 0 {
+			groups[w.Group].late[w.Subscriber] = w
 		}
 	}
-	return free
+	for _, g := range groups {
+		in.correct(ctx, g)
+	}
+	return slices.DeleteFunc(all, isLeftOut), err
 }
 
-// unblocked returns those rows of one subscription that wait for no earlier row of their key, there or in a sibling.
-func (in *inbox) unblocked(ctx context.Context, rows []*storage.Row, siblings []string) ([]*storage.Row, error) {
-	keys := map[string]bool{}
-	for _, r := range rows {
+// groupRows has the examined rows of a group.
+type groupRows struct {
+	name    string
+	heads   keyHeads
+	waiting []string                                // the subscriptions with unfinished rows
+	crowded []string                                // those that may have heads which were not examined
+	late    map[string]*storage.SubscriptionWaiting // those to correct, by name
+}
+
+func (g *groupRows) add(w *storage.SubscriptionWaiting) {
+	keys := 0
+	for _, r := range w.Rows {
 		if r.Key != "" {
-			keys[r.Key] = true
+			g.heads[r.Key] = append(g.heads[r.Key], sibling.Row(r.KeyHead))
+			keys++
 		}
 	}
-	if len(keys) == 0 {
-		return rows, nil
+	g.waiting = append(g.waiting, w.Subscriber)
+	if keys >= storage.ExaminedKeys {
+		g.crowded = append(g.crowded, w.Subscriber)
 	}
-	group := rows[0].Group
-	subscribers := slices.Concat(siblings, []string{rows[0].Subscriber})
-	slices.Sort(subscribers)
-	found, err := in.store.KeyHeads(ctx, storage.KeyHeadQuery{Version: in.version, Group: group, Subscribers: subscribers, Keys: slices.Collect(maps.Keys(keys))})
-	heads := keyHeads{}
+}
+
+// correct describes each late subscription by its rows that wait for no sibling. It reads nothing if all heads of
+// the group have been examined. After an error, it changes nothing.
+func (in *inbox) correct(ctx context.Context, g *groupRows) {
+	siblings := in.siblingsIn(g.name)
+	isBlocked := func(r storage.WaitingRow) bool { return g.heads.block(sibling.Row(r.KeyHead), siblings) }
+	var rows []storage.WaitingRow
+	for name, w := range g.late {
+		if slices.ContainsFunc(g.waiting, func(other string) bool { return siblings.Are(name, other) }) {
+			rows = append(rows, w.Rows...)
+		} else {
+			delete(g.late, name)
+		}
+	}
+	rows = slices.DeleteFunc(rows, isBlocked)
+	if len(g.crowded) > 0 && len(g.late) > 0 {
+		var err error
+		if rows, err = in.examineCrowded(ctx, g, rows); err != nil {
+			return
+		}
+	}
+	for _, w := range g.late {
+		w.Overdue = 0
+		w.Age = 0
+	}
+	for _, r := range slices.DeleteFunc(rows, isBlocked) {
+		if w := g.late[r.Subscriber]; r.Overdue > w.Overdue {
+			w.Overdue = r.Overdue
+			w.Age = r.Age
+		}
+	}
+}
+
+// examineCrowded adds the group's newest rows, because the examined keys may all be blocked. It looks their keys up
+// in the crowded subscriptions, and returns the rows whose heads are then known.
+func (in *inbox) examineCrowded(ctx context.Context, g *groupRows, rows []storage.WaitingRow) ([]storage.WaitingRow, error) {
+	newest, err := in.newest()
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range newest.Rows {
+		if !r.Final && r.Version == in.version && r.Group == g.name && g.late[r.Subscriber] != nil {
+			rows = append(rows, storage.WaitingRow{KeyHead: storage.KeyHead(siblingRow(r)), Overdue: max(0, -r.DueIn), Age: r.Age})
+		}
+	}
+	keys := map[string]bool{}
+	q := storage.KeyHeadQuery{Version: in.version, Group: g.name, Subscribers: slices.Sorted(slices.Values(g.crowded))}
+	for _, r := range inTurns(rows) {
+		if r.Key != "" && r.Overdue > 0 && !keys[r.Key] && len(keys)*len(g.crowded) < maxLookups {
+			keys[r.Key] = true
+			q.Keys = append(q.Keys, r.Key)
+		}
+	}
+	found, err := in.store.KeyHeads(ctx, q)
 	for _, h := range found {
-		heads[h.Key] = append(heads[h.Key], sibling.Row(h))
+		g.heads[h.Key] = append(g.heads[h.Key], sibling.Row(h))
 	}
-	return slices.DeleteFunc(rows, func(r *storage.Row) bool { return heads.block(r, in.siblingsIn(group)) }), err
+	return slices.DeleteFunc(rows, func(r storage.WaitingRow) bool { return r.Key != "" && !keys[r.Key] }), err
+}
+
+// inTurns returns the most overdue row of each subscription, then the second of each, and so on. It reorders rows.
+func inTurns(rows []storage.WaitingRow) []storage.WaitingRow {
+	slices.SortFunc(rows, func(a, b storage.WaitingRow) int { return cmp.Compare(b.Overdue, a.Overdue) })
+	var turns [][]storage.WaitingRow
+	taken := map[string]int{}
+	for _, r := range rows {
+		turn := taken[r.Subscriber]
+		taken[r.Subscriber]++
+		if turn == len(turns) {
+			turns = append(turns, nil)
+		}
+		turns[turn] = append(turns[turn], r)
+	}
+	return slices.Concat(turns...)
 }
 
 // keyHeads has the first unfinished rows of some keys in the subscriptions of a group, by key.
@@ -106,9 +161,8 @@ func (h keyHeads) add(r *storage.Row) {
 }
 
 // block reports whether a row waits for one of the heads.
-func (h keyHeads) block(r *storage.Row, siblings *sibling.Programs) bool {
-	row := siblingRow(r)
-	return slices.ContainsFunc(h[r.Key], func(head sibling.Row) bool {
+func (h keyHeads) block(row sibling.Row, siblings *sibling.Programs) bool {
+	return slices.ContainsFunc(h[row.Key], func(head sibling.Row) bool {
 		return head.Subscriber == row.Subscriber && head.Seq < row.Seq || siblings.Blocks(head, row)
 	})
 }

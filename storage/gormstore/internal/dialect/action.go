@@ -15,7 +15,7 @@ func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where stri
 			o.Now() + `, updated_at = ` + o.Now() +
 			`, last_error = CASE WHEN last_error = '` + storage.ReplacedNote + `' THEN '' ELSE last_error END`
 	}
-	where = o.IDIn(f.IDs) + ` AND ` + o.matching(f) + ` AND `
+	where = o.IDIn(f.IDs) + ` AND ` + Unindexed(o.matching(f)) + ` AND `
 	switch a {
 	case storage.Requeue:
 		where += `headers <> ` + o.erasedContent() + ` AND CASE WHEN expires_at IS NOT NULL THEN due_at IS NULL WHEN status = 1 THEN ` + o.Until(`due_at`) + ` > 0 ELSE ` +

@@ -12,7 +12,7 @@ func (o OperatorSQL) erasedContent() string { return o.Bytes(storage.ErasedConte
 
 // Lock returns the arguments of a Builder.Change that only locks the rows of a filter with ids.
 func (o OperatorSQL) Lock(f storage.Filter) (set, where string) {
-	return `retries = retries`, o.IDIn(f.IDs) + ` AND ` + o.matching(f)
+	return `retries = retries`, o.IDIn(f.IDs) + ` AND ` + Unindexed(o.matching(f))
 }
 
 // MaxControlled is how many rows Control takes. Their errors fit MySQL's smallest packet.

@@ -28,27 +28,18 @@ func (o OperatorSQL) OfTenantOrNone(ids []storage.ID, header, tenant string) str
 	return where + ` AND (` + strings.Join([]string{has(tenant, ""), has("", ""), `NOT ` + has("", closingQuote)}, ` OR `) + `)`
 }
 
-// LastExpiry selects the latest expiry among the first p.Limit rows that Purge would delete, in microseconds, or NULL.
-// An earlier time counts as the Unix epoch, because PostgreSQL cannot convert -infinity, and rounds very distant times.
-func (o OperatorSQL) LastExpiry(p storage.Purge) Query {
+// ExpiredBatch selects the first p.Limit rows of the outbox that Purge would delete. It returns their seq, id and topic, and
+// whether they have been sent with a given id.
+func (o OperatorSQL) ExpiredBatch(p storage.Purge) Query {
+	isGiven := Unindexed(`status = 2 AND ` + o.HeadersContain(wire.WithGivenID(nil)))
 	where, order := o.IndexScan(ByExpiry, OneVersion(p.Version))
 	where += ` AND due_at IS NULL AND expires_at <= ` + o.after(-p.Grace)
-	rows := o.FirstRows(`SELECT expires_at FROM `+o.From(ByExpiry)+` WHERE `+where+` ORDER BY `+order, p.Limit)
-	last := `CASE WHEN max(expires_at) < ` + o.Timestamp(`0`) + ` THEN 0 ELSE ` + o.Micros(`max(expires_at)`) + ` END`
-	return o.Query(`SELECT ` + last + ` FROM (` + rows + `) AS e`)
-}
-
-// ExpiredGivenIDs selects the id and the topic of the sent rows with a given id that have expired until a time in microseconds.
-func (o OperatorSQL) ExpiredGivenIDs(version string, until int64) Query {
-	where, _ := o.IndexScan(ByExpiry, OneVersion(version))
-	return o.Query(`SELECT ` + o.IDBytes() + `, ` + o.Text(`name`) + ` FROM ` + o.From(ByExpiry) + ` WHERE ` + where +
-		` AND due_at IS NULL AND expires_at <= ` + o.Timestamp(o.Add(until, "bigint")) +
-		` AND ` + unindexed(`status = 2 AND `+o.HeadersContain(wire.WithGivenID(nil))))
+	return o.Query(o.FirstRows(`SELECT seq, `+o.IDBytes()+`, `+o.Text(`name`)+`, `+isGiven+` FROM `+o.From(ByExpiry)+` WHERE `+where+` ORDER BY `+order, p.Limit))
 }
 
 // Extend returns the arguments of a Builder.Change that lets sent rows expire after a time from now.
 func (o OperatorSQL) Extend(ids []storage.ID, by time.Duration) (set, where string) {
-	return `expires_at = ` + o.after(by), o.IDIn(ids) + ` AND ` + unindexed(`status = 2`)
+	return `expires_at = ` + o.after(by), o.IDIn(ids) + ` AND ` + Unindexed(`status = 2`)
 }
 
 // after has no parameter, which Builder.Change does not allow in an assignment.

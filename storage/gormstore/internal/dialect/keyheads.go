@@ -6,6 +6,12 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// KeyHeadFinder is implemented by every Dialect that is no HeadLoader.
+type KeyHeadFinder interface {
+	// KeyHeads looks up each key in each subscription, and selects the subscriber, key, seq and id of the heads.
+	KeyHeads(q storage.KeyHeadQuery) Query
+}
+
 // ScanForKeys reads up to most entries of the index ByKey, from the first subscription of q to its last. It selects
 // how many it has read, and the last one's subscriber. Then come the subscriber, key, seq and id of each head of
 // q.Keys among them, which are NULL if there is none.
@@ -15,8 +21,6 @@ func (o OperatorSQL) ScanForKeys(q storage.KeyHeadQuery, most int) Query {
 		in.Lanes = append(in.Lanes, KeyedQueue{Version: q.Version, Group: q.Group, Subscriber: subscriber})
 	}
 	where, order := o.IndexScan(ByKey, in)
-	where += ` AND group_name = ` + o.Add(q.Group, "text") + ` AND subscriber >= ` + o.Add(q.Subscribers[0], "text") +
-		` AND subscriber <= ` + o.Add(q.Subscribers[len(q.Subscribers)-1], "text")
 	entries := o.FirstRows(`SELECT subscriber AS sub, `+o.IndexedKey()+` AS k, seq AS n FROM `+o.From(ByKey)+` WHERE `+where+` ORDER BY `+order, most)
 	keys := make([]string, Padded(len(q.Keys), MaxRows)) // so that a driver prepares few different statements
 	for i := range keys {

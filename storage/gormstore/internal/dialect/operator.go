@@ -82,7 +82,7 @@ const (
 // whole partial index.
 type Ranges struct {
 	Versions []string
-	Lanes    []KeyedQueue // of ByKey
+	Lanes    []KeyedQueue // of ByKey; a dialect with partial indexes needs none, and takes only sorted ones of one group
 	Queue    *OwnedQueue  // see OneQueue
 }
 

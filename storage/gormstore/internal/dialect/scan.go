@@ -120,15 +120,23 @@ type FirstRow struct {
 	Status     storage.Status
 	Unmatched  int
 	Owner      int64 // 0 if it has none; only of Dialect.Waiting
+
+	// These are set at least for the head of a key.
+	Key string
+	ID  storage.ID
+	Seq int64
 }
 
 // FirstRows reads a result of group, subscriber, microseconds until it is due, microseconds
-// since it was added, status, number of unmatched rows, and owner.
+// since it was added, status, number of unmatched rows, owner, key, id and seq.
 func (q Query) FirstRows(ctx context.Context, db Querier) ([]FirstRow, error) {
 	var firsts []FirstRow
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
 		var f FirstRow
-		err := rows.Scan(&f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status, &f.Unmatched, &f.Owner)
+		var key, id sql.RawBytes
+		err := rows.Scan(&f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status, &f.Unmatched, &f.Owner, &key, &id, &f.Seq)
+		f.Key = string(key)
+		copy(f.ID[:], id)
 		firsts = append(firsts, f)
 		return err
 	})

@@ -74,6 +74,8 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 	}
 	if in.Queue != nil {
 		where += inQueue(w, ix, *in.Queue) + ` AND `
+	} else if ix == ByKey && b == storage.Inbox && len(in.Lanes) > 0 {
+		where += amongQueues(w, in.Lanes) + ` AND `
 	}
 	switch ix {
 	case ByDelayed:
@@ -98,6 +100,13 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 		return where + `due_at IS NULL AND expires_at > ` + KeptFrom(w), `version, expires_at`
 	}
 	return `1 = 1`, `seq` // the caller has bounds, and SQLite would take another one instead
+}
+
+// amongQueues takes the sorted queues of one group. Its condition includes the subscriptions between them.
+func amongQueues(w Builder, queues []KeyedQueue) string {
+	first := queues[0]
+	last := queues[len(queues)-1]
+	return `group_name = ` + w.Add(first.Group, "text") + ` AND subscriber >= ` + w.Add(first.Subscriber, "text") + ` AND subscriber <= ` + w.Add(last.Subscriber, "text")
 }
 
 func inQueue(w Builder, ix Index, q OwnedQueue) string {

@@ -5,7 +5,7 @@ import "github.com/capbus/gocap/storage"
 // Failed is Received for the rows that have failed permanently or are held, and are not erased.
 func (o OperatorSQL) Failed(scope storage.InboxScope, messageIDs []string) Query {
 	q := o.Received(scope, messageIDs)
-	q.Text += ` AND ` + unindexed(o.stateIs(storage.StateFailed)+` AND headers <> `+o.erasedContent())
+	q.Text += ` AND ` + Unindexed(o.stateIs(storage.StateFailed)+` AND headers <> `+o.erasedContent())
 	return q
 }
 
@@ -15,8 +15,8 @@ func (o OperatorSQL) Supersedable(id storage.ID, by *storage.Record) string {
 	if keepsCallback := by.Fault != "" && by.FaultCallback; !keepsCallback {
 		failed += ` AND due_at IS NULL`
 	}
-	return o.IDIn([]storage.ID{id}) + ` AND ` + unindexed(failed+` AND headers <> `+o.erasedContent())
+	return o.IDIn([]storage.ID{id}) + ` AND ` + Unindexed(failed+` AND headers <> `+o.erasedContent())
 }
 
-// unindexed hides a condition from the planner, which could otherwise read the index of all failed rows for it.
-func unindexed(condition string) string { return `CASE WHEN ` + condition + ` THEN 1 ELSE 0 END = 1` }
+// Unindexed hides a condition from the planner, which could otherwise read all failed rows, or all of a version, for it.
+func Unindexed(condition string) string { return `CASE WHEN ` + condition + ` THEN 1 ELSE 0 END = 1` }

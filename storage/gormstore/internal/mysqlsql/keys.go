@@ -136,6 +136,19 @@ func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.B
 	return places, err
 }
 
+// KeyHeads implements dialect.KeyHeadFinder.
+func (d *mysql) KeyHeads(q storage.KeyHeadQuery) dialect.Query {
+	subscribers, subscriberArgs := byteList(len(q.Subscribers), func(i int) []byte { return []byte(q.Subscribers[i]) })
+	keys, keyArgs := byteList(len(q.Keys), func(i int) []byte { return []byte(q.Keys[i]) })
+	table := d.table(storage.Inbox)
+	first := "SELECT seq FROM " + table + mysqlByKey + " WHERE version = ? AND group_name = ? AND subscriber = s.v AND open_key = k.v ORDER BY subscriber, open_key, seq LIMIT 1"
+	return dialect.Query{
+		Text: "SELECT r.subscriber, r.ordering_key, r.seq, r.id FROM " + subscribers + " AS s STRAIGHT_JOIN " + keys + " AS k STRAIGHT_JOIN " + table + " AS r" + mysqlBySeq +
+			" ON r.seq = (" + first + ")",
+		Args: slices.Concat(subscriberArgs, keyArgs, []any{[]byte(q.Version), []byte(q.Group)}),
+	}
+}
+
 // positionsAfter finds the first rows of the keys behind one. After a stretch of long keys, it reads
 // one entry per key for a while, and for longer each time that this happens in a row. It reads a full
 // stretch only after one of short keys.
@@ -305,7 +318,7 @@ func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.B
 		if len(places) == 0 {
 			continue
 		}
-		found, err := dialect.Query{Text: "SELECT ?, ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ?, 0 FROM " + d.table(b) + mysqlBySeq +
+		found, err := dialect.Query{Text: "SELECT ?, ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ?, 0, open_key, id, seq FROM " + d.table(b) + mysqlBySeq +
 			" WHERE seq IN (" + dialect.Placeholders(len(places)) + ") AND expires_at IS NULL", Args: append([]any{[]byte(l.Group), []byte(l.Subscriber), unmatched}, dialect.Args(places)...)}.
 			FirstRows(ctx, db)
 		if err != nil {

@@ -152,7 +152,11 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 		if w.b == storage.Inbox {
 			order = "version, group_name, subscriber, open_key, seq"
 		}
-		where, args := w.d.inQueues(w.b, in.Lanes)
+		queues := in.Lanes
+		if len(queues) > 1 { // If all have one version, MariaDB sorts their rows. So one more has none, and no rows.
+			queues = append([]dialect.KeyedQueue{{}}, queues...)
+		}
+		where, args := w.d.inQueues(w.b, queues)
 		w.args = append(w.args, args...)
 		return binaryParameters(where), order
 	case dialect.ByExpiry:

@@ -48,7 +48,8 @@ func (d *postgres) firsts(a *pgArgs, b storage.Box, once string, limit int) stri
 			` AS u WHERE u.version = r.version AND u.group_name = r.group_name AND u.subscriber = ''` +
 			` AND u.expires_at IS NULL LIMIT ` + a.add(limit, "bigint") + `) AS few) ELSE 0 END`
 	}
-	return ` SELECT ` + names + `, ` + pgMicros("r.due_at - "+pgNow) + `, ` + pgMicros(pgNow+" - r.added_at") + `, r.status, ` + unmatched + `, COALESCE(r.owner, 0)`
+	return ` SELECT ` + names + `, ` + pgMicros("r.due_at - "+pgNow) + `, ` + pgMicros(pgNow+" - r.added_at") + `, r.status, ` + unmatched +
+		`, COALESCE(r.owner, 0), CASE WHEN r.expires_at IS NULL THEN r.ordering_key END, uuid_send(r.id), r.seq`
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.

@@ -2,10 +2,18 @@ package sqlitesql
 
 import (
 	"context"
+	"strings"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
+
+// pastQueue returns the end of a row value that is greater than every entry of the queue of the row l. SQLite begins a search for a
+// greater row value at the equal entries, so it would otherwise read the whole queue. The blob sorts after every
+// number and every key. See scopes for the plus signs.
+func pastQueue() string {
+	return `+l.group_name, +l.subscriber, x'` + strings.Repeat("ff", storage.MaxKeyBytes+1) + `'`
+}
 
 // Waiting skip-scans to the first row of each owner, group and subscriber.
 func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
@@ -19,14 +27,14 @@ func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box,
 	}
 	next, free := `owner > l.owner`, ` UNION ALL SELECT `+first(`owner IS NULL`, `version`)
 	if b == storage.Inbox {
-		next = `(owner, group_name, subscriber) > (l.owner, l.group_name, l.subscriber)`
+		next = `(owner, group_name, subscriber, due_at) > (+l.owner, ` + pastQueue() + `)`
 		free = ` UNION ALL SELECT seq FROM free`
 	}
 	text := `WITH RECURSIVE p(version, most) AS (VALUES (?, ?)), hop(seq) AS (SELECT ` + first(`owner > 0`, `owner`+queue) +
 		` UNION ALL SELECT ` + first(next, `owner`+queue) + ` FROM hop CROSS JOIN ` + table + ` AS l WHERE l.seq = hop.seq)`
 	if b == storage.Inbox {
 		text += `, free(seq) AS (SELECT ` + first(`owner IS NULL`, `group_name, subscriber`) +
-			` UNION ALL SELECT ` + first(`owner IS NULL AND (group_name, subscriber) > (l.group_name, l.subscriber)`, `group_name, subscriber`) +
+			` UNION ALL SELECT ` + first(`owner IS NULL AND (group_name, subscriber, due_at) > (`+pastQueue()+`)`, `group_name, subscriber`) +
 			` FROM free CROSS JOIN ` + table + ` AS l WHERE l.seq = free.seq)`
 	}
 	return dialect.SQL(text+d.firsts(b, `true`)+` FROM (SELECT seq FROM hop`+free+`) AS f CROSS JOIN `+table+
@@ -43,7 +51,8 @@ func (d *sqlite) firsts(b storage.Box, once string) string {
 			` WHERE version = ?1 AND group_name = r.group_name AND subscriber = '' AND expires_at IS NULL` +
 			` LIMIT ?2+0)) ELSE 0 END`
 	}
-	return ` SELECT ` + names + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched + `, COALESCE(r.owner, 0)`
+	return ` SELECT ` + names + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched +
+		`, COALESCE(r.owner, 0), CASE WHEN r.expires_at IS NULL THEN r.ordering_key END, r.id, r.seq`
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.
@@ -59,7 +68,7 @@ func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.
 	if b == storage.Inbox {
 		const order = `group_name, subscriber, `
 		queues = `SELECT ` + first(``, order) + ` UNION ALL SELECT ` +
-			first(` AND (group_name, subscriber) > (l.group_name, l.subscriber)`, order) + behind(`lane`)
+			first(` AND (group_name, subscriber, ordering_key) > (`+pastQueue()+`)`, order) + behind(`lane`)
 		same = ` AND group_name = l.group_name AND subscriber = l.subscriber`
 	}
 	return dialect.SQL(`WITH RECURSIVE p(version, most, keys) AS (VALUES (?, ?, ?)), lane(seq) AS (`+queues+`), hop(seq, n) AS (SELECT seq, 1 FROM lane`+

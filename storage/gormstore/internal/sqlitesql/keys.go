@@ -2,6 +2,7 @@ package sqlitesql
 
 import (
 	"context"
+	"slices"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -41,6 +42,20 @@ func (d *sqlite) Heads(ctx context.Context, db dialect.Querier, b storage.Box, v
 	return dialect.ReadHeads(ctx, db, dialect.Query{Text: first + `p(after, most) AS (VALUES (?, ?)), hop(n, s) AS (SELECT 1, ` + next + `p.after` + end +
 		` FROM p UNION ALL SELECT n + 1, ` + next + `(SELECT ordering_key FROM ` + table + ` WHERE seq = hop.s)` + end +
 		` FROM hop CROSS JOIN p WHERE hop.s IS NOT NULL AND n < p.most) ` + columns + ` FROM hop CROSS JOIN ` + table + ` AS t ON t.seq = hop.s`, Args: args})
+}
+
+// KeyHeads implements dialect.KeyHeadFinder.
+func (d *sqlite) KeyHeads(q storage.KeyHeadQuery) dialect.Query {
+	keys := make([]any, dialect.Padded(len(q.Keys), dialect.MaxRows)) // NULL matches no key
+	for i, key := range q.Keys {
+		keys[i] = []byte(key)
+	}
+	first := `SELECT seq FROM ` + d.received + ` WHERE version = ? AND expires_at IS NULL AND group_name = ? AND subscriber = s.v AND ordering_key = k.v ORDER BY seq LIMIT 1`
+	return dialect.Query{
+		Text: `WITH s(v) AS (VALUES ` + dialect.Tuples(len(q.Subscribers), `(?)`) + `), k(v) AS (VALUES ` + dialect.Tuples(len(keys), `(?)`) + `)` +
+			` SELECT CAST(t.subscriber AS BLOB), t.ordering_key, t.seq, t.id FROM s CROSS JOIN k CROSS JOIN ` + d.received + ` AS t ON t.seq = (` + first + `)`,
+		Args: slices.Concat(dialect.Args(q.Subscribers), keys, []any{q.Version, q.Group}),
+	}
 }
 
 func (d *sqlite) DueKeys(b storage.Box, version string, q storage.HeadQuery, beyond int64) dialect.Query {

@@ -178,9 +178,11 @@ func (d *sqlite) Candidates(b storage.Box, version string, q storage.Query, ps [
 	return dialect.Query{Text: sb.String(), Args: args}
 }
 
+// CandidatesByID hides the version from the planner with a plus sign. Otherwise it reads all rows of that version
+// for more than three ids.
 func (d *sqlite) CandidatesByID(b storage.Box, version string, ids []storage.ID) dialect.Query {
 	args := paddedArgs(ids)
 	return dialect.Query{Text: `SELECT 0, seq, coalesce(owner, 0), due_at, length(headers) + length(body) FROM ` + d.table(b) +
-		` AS r WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND version = ? AND due_at IS NOT NULL AND (owner IS NULL` +
+		` AS r WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND +version = ? AND due_at IS NOT NULL AND (owner IS NULL` +
 		` OR NOT EXISTS (SELECT 1 FROM ` + d.instances + ` WHERE number = r.owner AND ended_at IS NULL))`, Args: append(args, version)}
 }
