@@ -158,14 +158,29 @@ func (s *overtakerSearch) cannotHaveStarted(row *storage.Row) bool {
 	if needsPoll(first) || needsPoll(line.headIn(row.Subscriber)) || s.stopped.covers(row) {
 		return true
 	}
-	isBehindSibling := slices.ContainsFunc(line, func(head *storage.Row) bool {
-		return head.Subscriber != first.Subscriber && s.waits.blocks(head, first) && s.siblings.pair(head.Subscriber, first.Subscriber).waits
-	})
 	// An operator can have put the sibling's row back while this one was running.
-	return isBehindSibling && !slices.ContainsFunc(s.waits.instances, func(in Instance) bool {
+	return s.isBehindWaitingSibling(line, first) && !slices.ContainsFunc(s.waits.instances, func(in Instance) bool {
 		_, running := in.runningSince(&Message{ID: first.ID.String(), State: first.State(), FailedAt: first.UpdatedAt})
 		return running
 	})
+}
+
+// isBehindWaitingSibling reports whether a row waits for a sibling's row that needs another poll, directly or through
+// further siblings. A due row in a sibling is not enough: its instance may have read this row ahead, and then starts it
+// as soon as that one has succeeded.
+func (s *overtakerSearch) isBehindWaitingSibling(line keyLine, row *storage.Row) bool {
+	var waiting []*storage.Row
+	isBehind := func(later *storage.Row) bool {
+		return slices.ContainsFunc(waiting, func(head *storage.Row) bool {
+			return head.Subscriber != later.Subscriber && s.waits.blocks(head, later) && s.siblings.pair(head.Subscriber, later.Subscriber).waits
+		})
+	}
+	for _, head := range line {
+		if needsPoll(head) || s.stopped.covers(head) || isBehind(head) {
+			waiting = append(waiting, head)
+		}
+	}
+	return isBehind(row)
 }
 
 // needsPoll reports whether no poll that has begun can show an unfinished row as due, however long it takes.

@@ -51,3 +51,33 @@ func TestWaitingMessageOfASiblingOvertakesIfAnInstanceWouldNotHoldItBack(t *test
 		})
 	}
 }
+
+// "mail" and "prices" take one message, for which "prices" has failed. A later message in "stock" waits behind that of "mail".
+func TestMessageBehindADueOneOfASiblingMayHaveBeenReadAhead(t *testing.T) {
+	t.Parallel()
+	for mailDueIn, refused := range map[time.Duration]int{0: 1, time.Minute: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHistory(t, operator.Received)
+			running := operator.Instance{Version: "v1", SucceedMessageExpiredAfter: 24 * time.Hour}
+			for name, topic := range map[string]string{"mail": "price", "prices": "price", "stock": "stock"} {
+				running.Subscriptions = append(running.Subscriptions, operator.Subscription{Group: "shop", Name: name, Topic: topic, DefaultOrder: true, HasSiblings: true})
+			}
+			must(t, metadata.Open[operator.Instance](h.store, metadata.Instances).Put(t.Context(), "running", running, 0))
+			key := wire.ScopedKey("k", "publisher", "")
+			receive := func(subscriber, topic string) storage.ID {
+				rec := &storage.Record{
+					ID: ids.New(), Version: "v1", Group: "shop", Subscriber: subscriber, Topic: topic, MessageID: subscriber, Key: key,
+					Headers: wire.EncodeHeaders(h.headers), Body: []byte("1"),
+				}
+				_, err := h.owner.Accept(t.Context(), rec)
+				must(t, err)
+				return rec.ID
+			}
+			_, err := h.owner.Settle(t.Context(), storage.Outcome{ID: receive("mail", "price"), Kind: storage.Postpone, After: mailDueIn})
+			must(t, err)
+			failed := h.add(key, failure())
+			receive("stock", "stock")
+			want(t, "retry", 1-refused, refused)(h.Retry(t.Context(), h.box, failed.String()))
+		})
+	}
+}

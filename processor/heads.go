@@ -90,17 +90,25 @@ func (o *Order) requestAgain(p *queuePoll, err error) {
 // scannable returns the queues in which a scan can continue now. It is called before
 // requested keys use up the capacity, so that they cannot starve the other keys.
 func (o *Order) scannable(queues []KeyLane) (open []*KeyLane) {
+	now := time.Now()
 	for i, l := range queues {
-		key := queueKey{l.Group, l.Subscriber}
-		if _, some := o.cursors[key]; some && l.Limit > 0 {
+		if c := o.cursors[queueKey{l.Group, l.Subscriber}]; c != nil && l.Limit > 0 && !o.nextPage(c).After(now) {
 			open = append(open, &queues[i])
 		}
 	}
 	return open
 }
 
+// nextPage returns the earliest time for the next page of a queue.
+func (o *Order) nextPage(c *keyCursor) time.Time {
+	if c.blocked {
+		return o.blockedRest
+	}
+	return time.Time{}
+}
+
 // scan reads a page of each queue. It ends when no queue can continue; one without
-// capacity keeps its cursor and does not delay the next scan of the others.
+// capacity, or with blocked keys, keeps its cursor and does not delay the next scan of the others.
 func (o *Order) scan(ctx context.Context, lease *engine.Lease, queues []*KeyLane) error {
 	begun, more := time.Now(), false
 	var polls []*queuePoll
@@ -124,8 +132,16 @@ func (o *Order) scan(ctx context.Context, lease *engine.Lease, queues []*KeyLane
 		if first.skips() && len(first.found) < first.query.Limit { // a full page need not have skipped anything
 			o.skipped += time.Since(asked)
 		}
+		blocked := false
 		for _, p := range polls[:n] {
-			more = o.proceed(p.queue(), p.found) || more
+			if o.proceed(p.queue(), p.found) {
+				blocked = blocked || o.cursors[p.queue()].blocked
+				more = more || !o.cursors[p.queue()].blocked
+			}
+		}
+		if took := time.Since(asked); blocked {
+			o.blockedRest = later(o.blockedRest, time.Now()).Add(9 * took)
+			o.spent -= took
 		}
 		polls = polls[n:]
 	}

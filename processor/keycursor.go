@@ -16,6 +16,7 @@ type keyCursor struct {
 	lookahead time.Duration
 	skips     bool // the next page may skip keys
 	failed    bool // a page that skips has failed, perhaps because it had too many keys to pass
+	blocked   bool // most keys of the last page wait for another queue or key; see Order.blockedRest
 	// A storage may return waiting keys anyway. Each such page is followed by more plain ones.
 	misses, plain int
 }
@@ -39,12 +40,17 @@ func (c *keyCursor) dueWithin() time.Duration {
 // advance moves the cursor past a full page.
 func (c *keyCursor) advance(found map[string]finding) {
 	waiting := 0
+	blocked := 0
 	for key, f := range found {
 		c.after = max(c.after, key)
 		if f.dueIn > c.lookahead {
 			waiting++
 		}
+		if f.what == behindSibling || f.what == behindKey {
+			blocked++
+		}
 	}
+	c.blocked = 2*blocked > len(found)
 	switch most := 2*waiting > len(found); {
 	case !c.skips:
 		c.plain--

@@ -37,6 +37,8 @@ type aheadPoll struct {
 type aheadRow struct {
 	rec  *storage.Record
 	poll *engine.Poll
+	// queues has the subscribers among which its key has been read ahead, if there are several.
+	queues []string
 }
 
 // pollDepth returns how many rows of each key a poll for these requests reads.
@@ -73,9 +75,13 @@ func firstOfEachKey(rows []storage.Head) []storage.Head {
 // do not divide a key's rows between them.
 func readable(owner int64, asked map[string]*request) func(storage.Head) bool {
 	return func(r storage.Head) bool {
-		a := asked[r.Key]
-		return r.Owner == owner || !r.Living && a != nil && a.next && a.succeeded != storage.ID{} && a.took < quickRun
+		return r.Owner == owner || !r.Living && asked[r.Key].followsQuickRun()
 	}
+}
+
+// followsQuickRun reports whether this instance has just handled the key's previous row, and quickly. a may be nil.
+func (a *request) followsQuickRun() bool {
+	return a != nil && a.next && a.succeeded != storage.ID{} && a.took < quickRun
 }
 
 // reserver is optional on a KeyTaker that shares rows with other instances.
@@ -103,12 +109,12 @@ func successors(rows []storage.Head, heads []storage.ID, readable func(storage.H
 }
 
 // keep stores the successors among recs, and takes over ending the poll.
-func (a *readAhead) keep(poll *engine.Poll, recs []*storage.Record, before map[storage.ID]storage.ID) {
+func (a *readAhead) keep(poll *engine.Poll, recs []*storage.Record, sel *selection) {
 	p := aheadPoll{poll: poll, ends: time.Now().Add(readAheadFor)}
 	for _, rec := range recs {
-		if prev, ok := before[rec.ID]; ok && !rec.Final && !rec.Held() {
+		if prev, ok := sel.before[rec.ID]; ok && !rec.Final && !rec.Held() {
 			a.remove(prev)
-			a.next[prev] = aheadRow{rec, poll}
+			a.next[prev] = aheadRow{rec, poll, sel.queues[groupKey{rec.Group, rec.Key}]}
 			p.after = append(p.after, prev)
 			a.bytes += int(engine.Size(rec))
 		}
@@ -130,10 +136,10 @@ func (a *readAhead) remove(prev storage.ID) (row aheadRow, ok bool) {
 
 // take adds the next row of a key, or its next key run, to the in-flight set. It leaves a shorter key
 // run to a poll, which may find more rows, and so it does with a key run that has seen a crash.
-func (a *readAhead) take(prev storage.ID, length int) (recs []*storage.Record) {
+func (a *readAhead) take(prev storage.ID, queue queueKey, length int) (recs []*storage.Record) {
 	for id, n := prev, 0; n < length; n++ {
 		row, ok := a.next[id]
-		if !ok || length > 1 && row.rec.Takeovers > 0 {
+		if !ok || keyOfRow(row.rec) != queue || length > 1 && row.rec.Takeovers > 0 {
 			return nil
 		}
 		id = row.rec.ID
@@ -169,20 +175,25 @@ func (a *readAhead) clear() { a.expire(time.Now().Add(readAheadFor)) }
 func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request) (rest []*request) {
 	var admitted []*storage.Record
 	o.mu.Lock()
-	s := o.state(queueKey{l.Group, l.Subscriber})
+	queue := queueKey{l.Group, l.Subscriber}
+	s := o.state(queue)
 	for _, a := range list {
 		if _, busy := s.busy[a.key]; busy {
 			continue // requested again when its row is terminal
 		}
+		queues := o.ahead.next[a.succeeded].queues
 		var recs []*storage.Record
 		if length := max(1, l.Run); a.alone == 0 && (l.Limit >= length || l.Deep && l.Limit > 0) {
-			recs = o.ahead.take(a.succeeded, length)
+			recs = o.ahead.take(a.succeeded, queue, length)
 		}
 		if len(recs) == 0 {
 			rest = append(rest, a)
 			continue
 		}
-		run := keyRun{ids: make([]storage.ID, len(recs)), begun: time.Now()}
+		run := keyRun{ids: make([]storage.ID, len(recs)), begun: time.Now(), siblings: queues}
+		if next := o.ahead.next[recs[len(recs)-1].ID]; next.queues != nil {
+			run.nextQueue = next.rec.Subscriber
+		}
 		for i, rec := range recs {
 			run.ids[i] = rec.ID
 			if rec.Takeovers == 1 {

@@ -23,8 +23,8 @@ func TestKeyRunThatHasSeenACrashIsLeftToAPoll(t *testing.T) {
 	for takeovers, want := range []int{2, 0, 0} {
 		ahead := readAhead{next: map[storage.ID]aheadRow{}}
 		run := []*storage.Record{{ID: storage.ID{2}}, {ID: storage.ID{3}, Takeovers: takeovers}}
-		ahead.keep(new(engine.InFlight).Begin(), run, map[storage.ID]storage.ID{{2}: {1}, {3}: {2}})
-		if got := ahead.take(storage.ID{1}, len(run)); len(got) != want {
+		ahead.keep(new(engine.InFlight).Begin(), run, &selection{before: map[storage.ID]storage.ID{{2}: {1}, {3}: {2}}})
+		if got := ahead.take(storage.ID{1}, queueKey{}, len(run)); len(got) != want {
 			t.Errorf("after %d takeovers, %d rows start without a poll, want %d", takeovers, len(got), want)
 		}
 	}

@@ -22,6 +22,8 @@ type keyRun struct {
 	alone int
 	// siblings may have the next row. Their requests do not wait behind those of this queue.
 	siblings []string
+	// nextQueue is the subscriber of the next row, if that has been read ahead among siblings.
+	nextQueue string
 }
 
 // depths counts the rows of each key's next run in a deep poll, and remembers their mean, so that the next

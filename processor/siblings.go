@@ -54,8 +54,9 @@ func (o *Order) readSiblings(ctx context.Context, lease *engine.Lease, polls []*
 		if err != nil {
 			return err
 		}
+		o.siblingRead = time.Since(begun)
 		if len(q.Subscribers) > manySiblings {
-			o.restUntil = time.Now().Add(min(2*time.Since(begun), maxSiblingRest))
+			o.restUntil = time.Now().Add(min(2*o.siblingRead, maxSiblingRest))
 		}
 		byKey := make(siblingHeads, len(q.Keys))
 		for _, key := range q.Keys {
@@ -69,6 +70,13 @@ func (o *Order) readSiblings(ctx context.Context, lease *engine.Lease, polls []*
 		}
 	}
 	return nil
+}
+
+// patience returns how long a poll may read its queues one by one. They share one call for their siblings, so a
+// poll for each of 200 siblings would repeat that call 200 times. A poll also reads ahead only among its own queues.
+func (o *Order) patience() time.Duration {
+	const callsForSiblings = 8
+	return min(callsForSiblings*o.siblingRead, readAheadFor)
 }
 
 // keysToCheck returns the keys that a poll has asked for, or those of a page whose head could start.
@@ -97,11 +105,15 @@ func (p *queuePoll) withoutBlocked(rows []storage.Head) (free []storage.Head, bl
 			blocked[key] = finding{what: behindSibling, next: next}
 		}
 	}
+	p.rows = map[string][]storage.Head{}
 	free = rows[:0]
 	var previousKey string
 	var waits bool
 	for _, h := range rows {
 		row := sibling.Row{Subscriber: p.lane.Subscriber, Key: h.Key, ID: h.ID, Seq: h.Seq}
+		if p.asked != nil && slices.ContainsFunc(p.siblings[h.Key], func(other sibling.Row) bool { return other.Subscriber != row.Subscriber }) {
+			p.rows[h.Key] = append(p.rows[h.Key], h)
+		}
 		isHead := h.Key != previousKey
 		previousKey = h.Key
 		waits = !isHead && waits || p.isBlocked(row)
@@ -149,7 +161,7 @@ func (o *Order) passToSiblings(group string, siblings []string, a request) {
 	for _, name := range siblings {
 		s := o.state(queueKey{group, name})
 		if _, busy := s.busy[a.key]; !busy {
-			s.requests.put(request{key: a.key, at: time.Now(), wait: a.wait, maxWait: a.maxWait, ends: a.ends, next: a.next})
+			s.requests.put(request{key: a.key, at: time.Now(), wait: a.wait, maxWait: a.maxWait, ends: a.ends, next: a.next, took: a.took, succeeded: a.succeeded})
 		}
 	}
 }
