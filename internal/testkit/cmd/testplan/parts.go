@@ -61,7 +61,7 @@ func allParts() []part {
 			name: "storages",
 			owns: []string{
 				"./storage/...", "./idempotency/...", "./internal/sqltx/...",
-				"./integration/differential", "./integration/drivers/...", "./integration/schema", "./integration/tracking",
+				"./integration/cost", "./integration/differential", "./integration/drivers/...", "./integration/schema", "./integration/tracking",
 			},
 			unraced: []string{
 				"TestConformanceBehindPgBouncer", "TestConformanceInEveryModeOfTheDriver", "TestConformanceInMemory",
@@ -105,7 +105,7 @@ func allParts() []part {
 		{name: partTimed}, // it has every package with a TestTimed
 		{name: partCurrent, repeats: []string{
 			"./storage/mysql", "./storage/postgres", "./storage/pgxtx", "./transport/rabbitmq",
-			brokersPackage, "./integration/sqlqueue", "./integration/drivers", "./integration/tx",
+			brokersPackage, "./integration/sqlqueue", "./integration/drivers", "./integration/tx", "./integration/cost",
 		}},
 	}
 }
@@ -117,6 +117,7 @@ func isUnraced(pkg string) bool {
 		"./integration/tutorial",      // it runs programs that it builds itself
 		"./integration/browser",       // the tests of dashboard and operator use the race detector
 		"./integration/cli",           // so do those of internal/cli
+		"./integration/cost",          // it counts the reads of code that other tests run with the race detector
 		"./integration/upgrade",       // other parts test the same features with the race detector
 	}, pkg)
 }
