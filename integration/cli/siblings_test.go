@@ -24,6 +24,9 @@ func eachBackend(t *testing.T, test func(t *testing.T, start func(...subscribe.S
 	for _, kind := range []string{"postgres", "mariadb", "mongodb", "rabbitmq"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
+			if kind == "mongodb" { // it takes several times as long as the others
+				testenv.Full(t)
+			}
 			test(t, func(subs ...subscribe.Subscription) service {
 				if kind == "rabbitmq" {
 					return startOnRabbit(t, harness.NewRabbit(t), subs...)
