@@ -103,7 +103,9 @@ func TestAScheduleWhoseMessageIsGivenUpIsNotFailing(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		must(s.T, s.startWith(func(*cap.Options) {}, "report", subscribe.Group("billing")).Stop(s.Context()))
-		hourly := func(o *cap.Options) { o.Schedules = []cap.Schedule{{Name: "hourly", Every: time.Hour, Topic: "report"}} }
+		hourly := func(o *cap.Options) {
+			o.Schedules = []cap.Schedule{{Name: "hourly", Every: time.Hour, Topic: "report"}}
+		}
 		scheduler := s.startWith(hourly, "other", subscribe.Group("billing"))
 		defer func() { must(s.T, scheduler.Stop(s.Context())) }()
 		time.Sleep(70 * time.Minute)

@@ -19,6 +19,7 @@ import (
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/internal/tenantkey"
 	"github.com/capbus/gocap/internal/sqltx/database/gormdsn"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/gormgiven"
 	"github.com/capbus/gocap/internal/sqltx/tx/loan"
@@ -115,7 +116,7 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 		return false, fmt.Errorf("gormtracker: has processed: %w", err)
 	}
 	var found int64
-	err = c.QueryRowContext(t.statement(ctx), d.seen, hashOf(key)).Scan(&found)
+	err = c.QueryRowContext(mysqltx.WithProtocol(t.statement(ctx), mysqltx.AsText), d.seen, hashOf(key)).Scan(&found)
 	if err == nil && d.unconfirmed(found) {
 		err = t.confirm(ctx, c, d, hashOf(key))
 	}

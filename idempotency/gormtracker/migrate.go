@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 )
 
 // Migrate creates the table, or verifies an existing one and names what is wrong with
@@ -79,7 +81,7 @@ type column struct {
 
 // readColumns returns none if the table does not exist.
 func (t *Tracker) readColumns(ctx context.Context, d *dialect) ([]column, error) {
-	rows, err := t.pool.QueryContext(ctx, d.describe, d.describeArgs...)
+	rows, err := t.pool.QueryContext(mysqltx.WithProtocol(ctx, mysqltx.AsText), d.describe, d.describeArgs...)
 	if err != nil {
 		return nil, err
 	}

@@ -115,7 +115,7 @@ func (t *Tracker) resolve(ctx context.Context) (*dialect, error) {
 		return d, nil
 	}
 	var schema sql.NullString
-	if err := t.pool.QueryRowContext(ctx, d.locate, d.locateArgs...).Scan(&schema); err != nil && !errors.Is(err, sql.ErrNoRows) {
+	if err := t.pool.QueryRowContext(mysqltx.WithProtocol(ctx, mysqltx.AsText), d.locate, d.locateArgs...).Scan(&schema); err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return d, err
 	}
 	if !schema.Valid {

@@ -59,7 +59,7 @@ func showMySQL(ctx context.Context, dsn string) string {
 		return err.Error()
 	}
 	c.DialFunc = fakeDial
-	connector, err := mysqlpool.Connector(dsn, c, nil)
+	connector, err := mysqlpool.Connector(dsn, c, nil, mysqlpool.PreparedReads)
 	if err == nil {
 		_, err = connector.Connect(ctx)
 	}

@@ -8,7 +8,7 @@ import (
 
 func TestWithoutPassword(t *testing.T) {
 	t.Parallel()
-	for given, want := range map[string]string{
+	for given, want := range map[string]string{ //nolint:gosec // examples
 		"postgres://shop:s3cret@db:5432/shop?sslmode=require":        "postgres://shop@db:5432/shop?sslmode=require",
 		"postgres://db/shop?password=s3cret&user=shop&sslpassword=x": "postgres://db/shop?user=shop",
 		"postgres://shop:s3@cr#et@db/shop":                           "postgres://shop@db/shop",

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
 )
@@ -70,7 +71,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 	a := &app{env: env, out: bufio.NewWriter(env.Stdout)}
 	root := a.rootCommand() //nolint:contextcheck // cobra passes the context on
 	root.SetArgs(append([]string{}, args...))
-	cmd, err := root.ExecuteContextC(ctx)
+	cmd, err := root.ExecuteContextC(mysqltx.WithProtocol(ctx, mysqltx.AsText)) // every query is gocap's own
 	if err = cmp.Or(err, a.out.Flush()); err == nil {
 		return 0
 	}

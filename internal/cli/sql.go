@@ -67,7 +67,7 @@ func (l location) openMySQLLazily() (*gormstore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the MySQL address %w", err)
 	}
-	connector, err := mysqlpool.Connector(dsn, settings, nil)
+	connector, err := mysqlpool.Connector(dsn, settings, nil, mysqlpool.InterpolatedReads)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,9 @@ import (
 // These tests depend on plans, locks or privileges, in which MySQL differs from MariaDB.
 func TestOnMySQL(t *testing.T) {
 	t.Parallel()
-	testenv.RerunOnMySQL(t, "TestConformance", "TestBodiesAreIntactInMultibyteCharacterSets",
+	testenv.RerunOnMySQL(t, "TestConformance", "TestConformanceWithSafeUpdates", "TestOnlyTheApplicationsReadsArePrepared", "TestReadThatCannotBePreparedIsInterpolated",
+		"TestPreparingAReadKeepsTheRowCount",
+		"TestBodiesAreIntactInMultibyteCharacterSets",
 		"TestDuplicateBlocksNoOtherPublisher", "TestGivenIDStartsNoSnapshot", "TestDeletedIDIsNoDuplicate",
 		"TestDuplicateWithoutFreeConnection", "TestDuplicateInOneTransaction", "TestDuplicateOfUncommittedMessage",
 		"TestInterruptedPublishLeavesNothingToSend", "TestLockTimeoutLeavesNoRow", "TestGivenIDsKeepTheirOrder",

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/util/await"
 	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/transport"
@@ -149,7 +150,7 @@ func (c *core) statement(ctx context.Context, run func(ctx context.Context, db q
 // exec runs a statement and returns the number of changed rows.
 func (c *core) exec(ctx context.Context, query string, args ...any) (n int64, err error) {
 	err = c.statement(ctx, func(ctx context.Context, db querier) error {
-		res, err := db.ExecContext(ctx, query, c.cfg.Driver.Args(args)...)
+		res, err := mysqltx.Exec(ctx, db, query, c.cfg.Driver.Args(args)...)
 		if err == nil {
 			n, err = res.RowsAffected()
 		}
@@ -200,7 +201,7 @@ func (c *core) change(ctx context.Context, f func(exec executing) error) error {
 		return c.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
 			exec := func(text string, args ...any) error {
 				query, args := c.dialect.bind(text, args)
-				_, err := tx.ExecContext(ctx, query, c.cfg.Driver.Args(args)...)
+				_, err := mysqltx.Exec(ctx, tx, query, c.cfg.Driver.Args(args)...)
 				return err
 			}
 			if err := c.dialect.newGeneration(exec); err != nil {

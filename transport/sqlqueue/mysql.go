@@ -12,6 +12,7 @@ import (
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 
 	"github.com/capbus/gocap/internal/sqltx/database/mysqlidle"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -197,7 +198,7 @@ func (m *mysql) enter(ctx context.Context, group int64) ([]int64, error) {
 		ids = nil
 		return m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
 			if len(old) > 0 {
-				if _, err := tx.ExecContext(ctx, "DELETE FROM "+m.tables.receivers+" WHERE id IN ("+list(old)+")"); err != nil {
+				if _, err := mysqltx.Exec(ctx, tx, "DELETE FROM "+m.tables.receivers+" WHERE id IN ("+list(old)+")"); err != nil {
 					return err
 				}
 			}
@@ -221,7 +222,7 @@ func (m *mysql) enter(ctx context.Context, group int64) ([]int64, error) {
 func (m *mysql) renew(ctx context.Context, r *receiver) (int64, error) {
 	var n int64
 	err := m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		res, err := tx.ExecContext(ctx, "UPDATE "+m.tables.receivers+" SET lives_until = "+mysqlNow+" + ? WHERE id = ? AND group_id = ? AND lives_until > "+mysqlNow,
+		res, err := mysqltx.Exec(ctx, tx, "UPDATE "+m.tables.receivers+" SET lives_until = "+mysqlNow+" + ? WHERE id = ? AND group_id = ? AND lives_until > "+mysqlNow,
 			m.cfg.Lease.Microseconds(), r.id, r.group.id)
 		if err == nil {
 			n, err = res.RowsAffected()

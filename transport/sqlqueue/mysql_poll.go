@@ -11,6 +11,8 @@ import (
 	"time"
 
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
+
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 )
 
 // candidate is a delivery that a poll may take.
@@ -49,7 +51,7 @@ func (m *mysql) begin(ctx context.Context, tx *sql.Tx, l *poller) error {
 	if len(l.taking) == 0 {
 		return nil
 	}
-	_, err = tx.ExecContext(ctx, "UPDATE "+m.tables.deliveries+byPrimary+" SET receiver = "+strconv.FormatInt(l.r.id, 10)+
+	_, err = mysqltx.Exec(ctx, tx, "UPDATE "+m.tables.deliveries+byPrimary+" SET receiver = "+strconv.FormatInt(l.r.id, 10)+
 		m.keys(g.id, l.taking))
 	return err
 }
@@ -172,14 +174,14 @@ func (m *mysql) ack(ctx context.Context, r *receiver, acks []ack) error {
 	d, msg := m.tables.deliveries, m.tables.messages
 	err := m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		if len(alone) > 0 {
-			_, err := tx.ExecContext(ctx, "DELETE "+d+", "+msg+" FROM "+d+byPrimary+" STRAIGHT_JOIN "+msg+byPrimary+
+			_, err := mysqltx.Exec(ctx, tx, "DELETE "+d+", "+msg+" FROM "+d+byPrimary+" STRAIGHT_JOIN "+msg+byPrimary+
 				" ON "+msg+".seq = "+d+".seq WHERE group_id = "+strconv.FormatInt(r.group.id, 10)+" AND "+d+".seq IN ("+list(alone)+")"+own)
 			if err != nil {
 				return err
 			}
 		}
 		if len(shared) > 0 {
-			_, err := tx.ExecContext(ctx, deleteByPrimary(d)+m.keys(r.group.id, shared)+own)
+			_, err := mysqltx.Exec(ctx, tx, deleteByPrimary(d)+m.keys(r.group.id, shared)+own)
 			return err
 		}
 		return nil
@@ -213,7 +215,7 @@ func (m *mysql) deleteMessages(ctx context.Context, seqs []int64) error {
 		return nil
 	}
 	return m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		_, err := tx.ExecContext(ctx, deleteByPrimary(m.tables.messages)+" WHERE seq IN ("+list(seqs)+")")
+		_, err := mysqltx.Exec(ctx, tx, deleteByPrimary(m.tables.messages)+" WHERE seq IN ("+list(seqs)+")")
 		return err
 	})
 }
@@ -227,7 +229,7 @@ func (m *mysql) nack(ctx context.Context, r *receiver, nacks []nack) error {
 		fmt.Fprintf(&waits, " WHEN %d THEN %d", n.seq, n.after.Microseconds())
 	}
 	return m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		_, err := tx.ExecContext(ctx, "UPDATE "+m.tables.deliveries+" AS d"+byPrimary+" SET d.receiver = 0, d.due_at = "+mysqlNow+
+		_, err := mysqltx.Exec(ctx, tx, "UPDATE "+m.tables.deliveries+" AS d"+byPrimary+" SET d.receiver = 0, d.due_at = "+mysqlNow+
 			" + CASE d.seq"+waits.String()+" END"+m.keys(r.group.id, seqs)+" AND d.receiver = "+strconv.FormatInt(r.id, 10))
 		return err
 	})
@@ -317,12 +319,12 @@ func (m *mysql) sweepRows(ctx context.Context, all []swept, old *int64) error {
 	}
 	return m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		for g, seqs := range byGroup {
-			if _, err := tx.ExecContext(ctx, deleteByPrimary(m.tables.deliveries)+m.keys(g, seqs)); err != nil {
+			if _, err := mysqltx.Exec(ctx, tx, deleteByPrimary(m.tables.deliveries)+m.keys(g, seqs)); err != nil {
 				return err
 			}
 		}
 		for isOld, seqs := range aged {
-			res, err := tx.ExecContext(ctx, deleteByPrimary(m.tables.messages)+" WHERE seq IN ("+list(seqs)+")")
+			res, err := mysqltx.Exec(ctx, tx, deleteByPrimary(m.tables.messages)+" WHERE seq IN ("+list(seqs)+")")
 			if err != nil {
 				return err
 			}

@@ -43,9 +43,15 @@ func watchWrite(db *gorm.DB) {
 		return
 	}
 	escapes := ctxtx.From(db.Statement.Context).Escapes
-	if escapes != nil && handleOf(db) == nil && sqlkind.Postgres.Of(db.Statement.SQL.String()) == sqlkind.Write {
+	if escapes != nil && handleOf(db) == nil && !isInGivenTx(db) && sqlkind.Postgres.Of(db.Statement.SQL.String()) == sqlkind.Write {
 		escapes.Add(ctxtx.Written)
 	}
+}
+
+// isInGivenTx reports whether the application has put a statement on a transaction that gocap has given to it.
+func isInGivenTx(db *gorm.DB) bool {
+	tx, ok := unprepared(db.Statement.ConnPool).(*sql.Tx)
+	return ok && ctxtx.FollowsContext(gormgiven.PoolOf(tx))
 }
 
 // expectLast tells the session if gorm has nothing to do between this statement and the commit of its default transaction.

@@ -39,7 +39,7 @@ func (mysqlDriver) Connector(dsn string) (driver.Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mysqlpool.Connector(dsn, c, nil)
+	return mysqlpool.Connector(dsn, c, nil, mysqlpool.InterpolatedReads)
 }
 
 func (mysqlDriver) Address(dsn string) string {

@@ -26,7 +26,7 @@ func FindCodeThatHides(ctx context.Context, db Querier) (string, error) {
 func readCandidates(ctx context.Context, db Querier) (found string, err error) {
 	const mayHaveDo = ` REGEXP '(?i)[[:<:]]DO[[:>:]]'`
 	const ignoreSelectLimit = ` LIMIT 1000000`
-	rows, err := db.QueryContext(ctx, `SELECT CONCAT('trigger ', TRIGGER_NAME), ACTION_STATEMENT FROM information_schema.TRIGGERS`+
+	rows, err := db.QueryContext(WithProtocol(ctx, AsText), `SELECT CONCAT('trigger ', TRIGGER_NAME), ACTION_STATEMENT FROM information_schema.TRIGGERS`+
 		` WHERE EVENT_OBJECT_SCHEMA = DATABASE() AND ACTION_STATEMENT`+mayHaveDo+
 		` UNION ALL SELECT CONCAT('routine ', ROUTINE_NAME), ROUTINE_DEFINITION FROM information_schema.ROUTINES`+
 		` WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_DEFINITION`+mayHaveDo+ignoreSelectLimit)
@@ -49,7 +49,7 @@ func readCandidates(ctx context.Context, db Querier) (found string, err error) {
 // ProceduresMayReadRowCount reports whether the session's database has a procedure that uses ROW_COUNT(), or whose
 // text the user may not read.
 func ProceduresMayReadRowCount(ctx context.Context, db Querier) (bool, error) {
-	rows, err := db.QueryContext(ctx, `SELECT 1 FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_TYPE = 'PROCEDURE'`+
+	rows, err := db.QueryContext(WithProtocol(ctx, AsText), `SELECT 1 FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_TYPE = 'PROCEDURE'`+
 		` AND LOCATE('ROW_COUNT', UPPER(NULLIF(ROUTINE_DEFINITION, ''))) IS NOT FALSE LIMIT 1`)
 	if err != nil {
 		return false, fmt.Errorf("read the database's procedures: %w", err)

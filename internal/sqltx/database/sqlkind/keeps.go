@@ -51,11 +51,46 @@ func mayHideStatement(query string) bool {
 	if hasComment && !MySQL.hasWord(beforeComment, 1, "SELECT", "WITH", "INSERT", "UPDATE", "DELETE", "REPLACE") {
 		return true
 	}
-	if hasComment || strings.Contains(query, `\`) { // sql_mode decides whether a backslash escapes a quote
+	if hasComment {
 		return strings.Contains(query, ";")
 	}
-	_, rest := MySQL.cut(query)
+	if _, rest := MySQL.cut(query); rest != "" {
+		return true
+	}
+	// sql_mode decides whether a backslash escapes a quote.
+	return strings.Contains(query, `\`) && (mysqlWithoutEscapes.runsSecondStatement(query) || mysqlWithANSIQuotes.runsSecondStatement(query))
+}
+
+// runsSecondStatement reports whether a text has a second statement that the server may accept. What remains of a
+// literal that was written for another sql_mode has an open quote or a stray backslash, and the server stops there.
+func (x Syntax) runsSecondStatement(query string) bool {
+	_, rest := x.cut(query)
+	second, _ := x.cut(rest)
+	for token, after := x.next(second); token != ""; token, after = x.next(after) {
+		isStrayBackslash := token == `\` && !strings.HasPrefix(after, "N") // \N is NULL
+		isOpenQuote := after == "" && strings.ContainsRune("'\"`", rune(token[0])) && x.tokenLength(token+" ") > len(token)
+		if isStrayBackslash || isOpenQuote {
+			return false
+		}
+	}
 	return rest != ""
+}
+
+// ReturnsData reports whether the rows of a MySQL query can have the application's values. Those of a write have none
+// if it returns only an id, as gorm's Create does on MariaDB.
+func ReturnsData(query string) bool {
+	if !MySQL.hasWord(query, 1, "INSERT", "UPDATE", "DELETE", "REPLACE") {
+		return true
+	}
+	for token, rest := MySQL.next(query); token != ""; token, rest = MySQL.next(rest) {
+		if strings.EqualFold(token, "RETURNING") {
+			column, after := MySQL.next(rest)
+			further, _ := MySQL.next(after)
+			name := unquoted(column)
+			return name != "ID" && !strings.HasSuffix(name, "_ID") || further != "" && further != ";"
+		}
+	}
+	return false
 }
 
 // CreatesOrAlters reports whether a MySQL statement begins with CREATE or ALTER.

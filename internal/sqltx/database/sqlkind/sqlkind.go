@@ -68,7 +68,7 @@ func (x Syntax) ofOne(statement string) Kind {
 	case "INSERT", "UPDATE", "DELETE", "REPLACE", "MERGE":
 		return Write
 	case "CREATE", "DROP", "ALTER", "TRUNCATE", "RENAME", "LOCK", "GRANT", "REVOKE", "ANALYZE", "OPTIMIZE", "REPAIR", "FLUSH":
-		if !x.hasWord(rest, 3, "TEMPORARY") {
+		if !x.hasWord(rest, 3, "TEMPORARY") && !x.onlyResemblesDDL(first, rest) {
 			return DDL
 		}
 	case "BEGIN":
@@ -96,6 +96,14 @@ func (x Syntax) ofOne(statement string) Kind {
 		return Control
 	}
 	return Unknown
+}
+
+// onlyResemblesDDL recognizes DROP PREPARE, and MariaDB's ANALYZE of a statement, which runs that statement.
+func (x Syntax) onlyResemblesDDL(first, rest string) bool {
+	if strings.EqualFold(first, "ANALYZE") {
+		return x == MySQL && x.hasWord(rest, 1, "FORMAT", "SELECT", "WITH", "VALUES", "(", "INSERT", "UPDATE", "DELETE", "REPLACE")
+	}
+	return x == MySQL && strings.EqualFold(first, "DROP") && x.hasWord(rest, 1, "PREPARE")
 }
 
 // SavepointName returns the name in a statement of kind Savepoint, RollbackTo or Release, without quotes

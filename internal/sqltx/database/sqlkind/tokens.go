@@ -13,6 +13,10 @@ const (
 	Postgres Syntax = iota
 	MySQL
 	SQLite
+
+	// These are MySQL under the sql_mode NO_BACKSLASH_ESCAPES, and under ANSI_QUOTES. They serve only to find tokens.
+	mysqlWithoutEscapes
+	mysqlWithANSIQuotes
 )
 
 // next returns the first word, quoted text or other character after spaces and comments, or "" at the end.
@@ -35,7 +39,7 @@ func (x Syntax) next(text string) (token, rest string) {
 
 func (x Syntax) beginsLineComment(text string) bool {
 	rest, dashes := strings.CutPrefix(text, "--")
-	if x == MySQL { // there, 1--1 is 2
+	if x != Postgres && x != SQLite { // in MySQL, 1--1 is 2
 		return text[0] == '#' || dashes && (rest == "" || rest[0] <= ' ')
 	}
 	return dashes
@@ -61,7 +65,7 @@ func (x Syntax) afterComment(text string) string {
 func (x Syntax) tokenLength(text string) int {
 	switch first := text[0]; {
 	case first == '\'', first == '"':
-		return 1 + quotedLength(text[1:], first, x == MySQL)
+		return 1 + quotedLength(text[1:], first, x == MySQL || x == mysqlWithANSIQuotes && first == '\'')
 	case first == '`':
 		return 1 + quotedLength(text[1:], first, false)
 	case x == SQLite && first == '[':

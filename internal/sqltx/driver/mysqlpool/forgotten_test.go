@@ -129,7 +129,7 @@ func through(t *testing.T, pool *conncheck.Pool) (*testenv.Hole, *sql.DB) {
 	h := testenv.NewHole(t, c.Addr)
 	c.Addr = h.Addr
 	c.Logger = &mysql.NopLogger{}
-	way, err := newConnector(c.FormatDSN(), c, pool)
+	way, err := newConnector(c.FormatDSN(), c, pool, PreparedReads)
 	must(t, err)
 	db := sql.OpenDB(way)
 	t.Cleanup(func() { must(t, db.Close()) })

@@ -86,15 +86,15 @@ func (g *Given) noteEnd() {
 }
 
 // stream runs a query whose rows are not read into memory.
-func (g *Given) stream(ctx context.Context, query string, args []any) (driver.Rows, error) {
+func (g *Given) stream(ctx context.Context, r read, args []any) (driver.Rows, error) {
 	scope, err := g.target()
 	if err != nil {
 		return nil, err
 	}
 	rows := &streamedRows{}
 	rows.describer = rows.describe
-	rows.check, err = scope.Stream(ctx, query, args, func(ctx context.Context, args []any) (hasOpenRows bool, err error) {
-		if rows.real, err = scope.Conn.(Runner).QueryContext(ctx, query, args...); err != nil { //nolint:rowserrcheck // readAhead does
+	rows.check, err = scope.Stream(ctx, r.text, args, func(ctx context.Context, args []any) (hasOpenRows bool, err error) {
+		if err := rows.open(ctx, scope.Conn, r, args); err != nil {
 			return false, err
 		}
 		return rows.readAhead()

@@ -45,16 +45,13 @@ type Reader interface {
 }
 
 // readAll runs a query to its end, so that the transaction is free for the next statement.
-func readAll(ctx context.Context, tx execer, query string, args []any) ([]ResultSet, error) {
+func readAll(ctx context.Context, tx execer, r read, args []any) ([]ResultSet, error) {
 	if reader, ok := tx.(Reader); ok {
-		set, err := reader.ReadAll(ctx, query, args)
+		set, err := reader.ReadAll(ctx, r.text, args)
 		return []ResultSet{set}, err
 	}
-	querier, ok := tx.(txsession.Querier)
-	if !ok {
-		return nil, fmt.Errorf("gocap: the context's transaction is a %T, which has no QueryContext", tx)
-	}
-	rows, err := querier.QueryContext(ctx, query, args...)
+	rows, done, err := r.run(ctx, tx, args)
+	defer done()
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +167,11 @@ func (r *bufferedRows) ScanColumn(scanCtx driver.ScanContext, column int, dest a
 			return scan(r.row[column], dest)
 		}
 	}
-	return sql.ConvertAssign(scanCtx, dest, r.row[column])
+	err := sql.ConvertAssign(scanCtx, dest, r.row[column])
+	if err != nil && isSQLScanner(dest) {
+		return fmt.Errorf("%w; %w", err, errSQLScanner)
+	}
+	return err
 }
 
 // scannerOf returns nil if the real driver has only the conversions of database/sql.
@@ -199,12 +200,20 @@ type streamedRows struct {
 	scanner
 
 	real     *sql.Rows
+	done     func()            // see read.run
 	check    func(error) error // see transaction.watch
 	names    []string          // nil until they are asked for, which database/sql does before the first row
 	types    []ColumnType      // nil until they are asked for
 	row      []driver.Value
 	advanced bool // real is at the next result set already
 	ahead    bool // real is at a row that Next has not returned yet
+}
+
+func (r *streamedRows) open(ctx context.Context, on any, query read, args []any) (err error) {
+	if r.real, r.done, err = query.run(ctx, on, args); err != nil { //nolint:rowserrcheck // Next does
+		r.done()
+	}
+	return err
 }
 
 // readAhead moves real to its first row, and reports whether it is still open. Drivers free the connection after
@@ -217,6 +226,8 @@ func (r *streamedRows) readAhead() (open bool, err error) {
 	if r.ahead || r.advanced {
 		return true, nil
 	}
+	r.done() // other statements may run before Close
+	r.done = func() {}
 	return false, r.real.Err()
 }
 
@@ -239,6 +250,7 @@ func (r *streamedRows) Columns() []string {
 
 func (r *streamedRows) Close() error {
 	err := r.real.Close()
+	r.done()
 	lost := r.check(cmp.Or(err, r.real.Err()))
 	return final(cmp.Or(err, lost))
 }
@@ -255,7 +267,7 @@ func (r *streamedRows) NextRow() error {
 
 // ScanColumn implements driver.RowsColumnScanner.
 func (r *streamedRows) ScanColumn(scanCtx driver.ScanContext, column int, dest any) error {
-	if !needsDriver(dest) {
+	if !needsDriver(dest) && !isSQLScanner(dest) {
 		return sql.ConvertAssign(scanCtx, dest, r.row[column])
 	}
 	all := slices.Repeat([]any{skipped{}}, len(r.row))

@@ -2,6 +2,7 @@ package ctxpool
 
 import (
 	"database/sql"
+	"errors"
 	"reflect"
 	"time"
 )
@@ -29,6 +30,18 @@ func needsDriver(dest any) bool {
 			return !isScalar(t)
 		}
 	}
+}
+
+var errSQLScanner = errors.New("in a context's transaction, pass the destination itself instead of pgx's SQLScanner")
+
+// isSQLScanner recognizes the result of pgtype.Map.SQLScanner. pgx's driver takes the destination out of it, and scans by
+// the column's type. Its own Scan, which is all that rows in memory can use, needs a Go type that is registered.
+func isSQLScanner(dest any) bool {
+	t := reflect.TypeOf(dest)
+	if _, isScanner := dest.(sql.Scanner); !isScanner || t.Kind() != reflect.Pointer {
+		return false
+	}
+	return t.Elem().PkgPath() == "github.com/jackc/pgx/v5/pgtype" && t.Elem().Name() == "sqlScannerWrapper"
 }
 
 func isScalar(t reflect.Type) bool {

@@ -6,12 +6,14 @@ import (
 	"database/sql/driver"
 	"errors"
 
+	"github.com/capbus/gocap/internal/sqltx/database/sqlkind"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 	"github.com/capbus/gocap/internal/sqltx/tx/txsession"
 )
 
 // stmt runs as its text, because each call may belong to another transaction. Only in the transaction in
-// which it was prepared does Exec use the real statement, which the COPY of lib/pq needs.
+// which it was prepared does it use the real statement, which the COPY of lib/pq needs. Elsewhere, a MySQL
+// query is prepared for each call.
 type stmt struct {
 	conn  *conn
 	query string
@@ -40,8 +42,9 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 	}
 	scope, err := c.target(ctx, "")
 	_, plain := c.backend.Pool.(*sql.DB)
+	needsReal := c.tx != nil && c.backend.Syntax == sqlkind.MySQL && sqlkind.ReturnsData(query) // each call would prepare it
 	switch {
-	case err != nil, c.backend.checked.has(query):
+	case err != nil, c.backend.checked.has(query) && !needsReal:
 	case scope != nil:
 		if on, ok := scope.Conn.(Runner); ok {
 			err = scope.Run(ctx, func(ctx context.Context, _ *txsession.Session) error { return prepare(ctx, on) })
@@ -66,7 +69,7 @@ func (s *stmt) ExecContext(ctx context.Context, named []driver.NamedValue) (driv
 
 // QueryContext implements driver.StmtQueryContext.
 func (s *stmt) QueryContext(ctx context.Context, named []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.QueryContext(ctx, s.query, named)
+	return s.conn.query(ctx, s.conn.readOf(ctx, s.query, s), named)
 }
 
 // Close implements driver.Stmt.

@@ -8,6 +8,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/tx/ctxtx"
 )
 
@@ -21,11 +22,22 @@ func Use(session *gorm.DB, tx *sql.Tx) {
 	session.PrepareStmt = false // the statements in gorm's cache belong to the plain pool
 }
 
-// Register adds, once, a callback that keeps the later sessions of such a transaction from using that cache.
+// Register adds, once, a callback that keeps the later sessions of such a transaction from using that cache. On MySQL,
+// it also keeps the queries of PrepareStmt prepared wherever gocap takes that cache away.
 func Register(db *gorm.DB) error {
 	Registering.Lock()
 	defer Registering.Unlock()
-	return RegisterFirst(db, "gocap:unprepare", unprepare)
+	err := RegisterFirst(db, "gocap:unprepare", unprepare)
+	if err == nil && db.PrepareStmt {
+		err = RegisterFirst(db, "gocap:prepare_queries", prepareQueries)
+	}
+	return err
+}
+
+func prepareQueries(db *gorm.DB) {
+	if db.Name() == "mysql" && db.Statement.Context != nil {
+		db.Statement.Context = mysqltx.WithProtocol(db.Statement.Context, mysqltx.Prepared)
+	}
 }
 
 // RegisterFirst puts a callback before all that exist, for each kind of statement, unless db has it. The caller holds Registering.
@@ -41,6 +53,9 @@ func RegisterFirst(db *gorm.DB, name string, f func(*gorm.DB)) error {
 }
 
 func unprepare(db *gorm.DB) {
+	if db.PrepareStmt {
+		prepareQueries(db)
+	}
 	cache, cached := db.Statement.ConnPool.(*gorm.PreparedStmtTX)
 	if !cached {
 		return

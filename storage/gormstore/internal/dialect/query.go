@@ -7,6 +7,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -29,7 +30,7 @@ func SQL(text string, args ...any) Query { return Query{Text: text, Args: args} 
 
 // Exec runs the statement.
 func (q Query) Exec(ctx context.Context, db storage.Execer) (sql.Result, error) {
-	return db.ExecContext(ctx, q.Text, q.Args...)
+	return mysqltx.Exec(ctx, db, q.Text, q.Args...)
 }
 
 // Affected runs the statement and returns how many rows it changed.
@@ -44,9 +45,13 @@ func (q Query) Affected(ctx context.Context, db storage.Execer) (int64, error) {
 	return res.RowsAffected()
 }
 
+func (q Query) query(ctx context.Context, db Querier) (*sql.Rows, error) {
+	return db.QueryContext(mysqltx.WithProtocol(ctx, mysqltx.AsText), q.Text, q.Args...)
+}
+
 // Each calls f with every row of the reply.
 func (q Query) Each(ctx context.Context, db Querier, f func(rows *sql.Rows) error) error {
-	rows, err := db.QueryContext(ctx, q.Text, q.Args...)
+	rows, err := q.query(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -73,7 +78,7 @@ func ReadAll[T any](ctx context.Context, db Querier, q Query) ([]T, error) {
 
 // Into scans the result into r.
 func (q Query) Into(ctx context.Context, db Querier, r *Reader) error {
-	rows, err := db.QueryContext(ctx, q.Text, q.Args...)
+	rows, err := q.query(ctx, db)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/sqltx/database/dberror"
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -129,7 +130,7 @@ const namedLockWait = 5 * time.Second
 func takeNamedLock(ctx context.Context, q dialect.RowQuerier, name string) error {
 	for {
 		var got sql.NullInt64
-		err := q.QueryRowContext(ctx, "SELECT GET_LOCK(?, ?)", name, int(namedLockWait/time.Second)).Scan(&got)
+		err := q.QueryRowContext(mysqltx.WithProtocol(ctx, mysqltx.AsText), "SELECT GET_LOCK(?, ?)", name, int(namedLockWait/time.Second)).Scan(&got)
 		switch {
 		case err != nil:
 			return fmt.Errorf("wait for the instance that applies the migrations: %w", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/capbus/gocap/internal/sqltx/database/mysqltx"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -43,7 +44,7 @@ func (d *mysql) AddTenants(ctx context.Context, db dialect.Pool, inspect dialect
 
 func tryNamedLock(ctx context.Context, q dialect.RowQuerier, name string) error {
 	var got bool
-	if err := q.QueryRowContext(ctx, "SELECT GET_LOCK(?, 0)", name).Scan(&got); err != nil || got {
+	if err := q.QueryRowContext(mysqltx.WithProtocol(ctx, mysqltx.AsText), "SELECT GET_LOCK(?, 0)", name).Scan(&got); err != nil || got {
 		return err
 	}
 	return dialect.ErrMigrating
