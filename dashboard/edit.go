@@ -34,6 +34,8 @@ func (d *Dashboard) checkEditable(c content) error {
 		return &statusError{http.StatusForbidden, "the body is hidden"}
 	case err != nil:
 		return &statusError{http.StatusConflict, "nothing was changed: " + err.Error()}
+	case c.SubscriptionGone:
+		return &statusError{http.StatusConflict, "nothing was changed: " + operator.ErrSubscriptionGone.Error()}
 	case c.Shown.Format == "hex" || c.Shown.Truncated:
 		return &statusError{http.StatusConflict, "the body is binary or too long for this page; use gocap edit"}
 	}

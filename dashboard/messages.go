@@ -49,6 +49,7 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	var l operator.Listing
 	if err == nil {
 		l, err = op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after"), Oldest: oldest})
+		op.MarkSubscriptionGone(ctx, l.Messages...)
 	}
 	if r.noteMistake(err) {
 		return render(d, r, "messages", messagesPage{Box: cmp.Or(r.Form.Get("box"), operator.Received.String())})

@@ -48,7 +48,7 @@ func TestThePauseOfAParticipantWarnsOfTimeouts(t *testing.T) {
 		}})
 		must(s.T, err)
 		must(s.T, s.store.PutEntry(s.Context(), storage.Entry{Kind: "instance", Name: "stock", Value: report}, 0))
-		const warning = "will time out, and their sagas be compensated"
+		const warning = "will time out if the pause outlasts their timeout"
 		s.get("confirm?action=pause-subscription&group=stock&subscriber=stock.reserve", warning)
 		page := s.get(s.find(s.get("subscriptions"), "confirm?action=pause&"), warning, "stock.reserve")
 		s.open(http.MethodPost, s.find(page, "apply?action=pause&")+"&reason=inventory", "stock was paused by")
@@ -95,7 +95,10 @@ func TestFailuresOffersNoRetryAfterARemovalAndListsRealOnesFirst(t *testing.T) {
 		if !strings.Contains(first, "declined") || !strings.Contains(first, "Retry all…") || strings.Contains(givenUp, "Retry all…") {
 			s.Errorf("the page is %s%s", first, givenUp)
 		}
-		s.wantNone(s.get("message?box=received&id="+id, "The subscription was removed"), "action=retry")
+		s.configure(dashboard.Config{Bus: s.bus, AllowEdit: true})
+		s.wantNone(s.get("message?box=received&id="+id, "The subscription was removed"), "action=retry", "Edit and retry")
+		s.get("messages?box=received&state=failed&subscriber=order.placed", `value="retry"`)
+		s.wantNone(s.get("messages?box=received&state=failed&subscriber=parcel.sent", id), `value="retry"`)
 	})
 }
 

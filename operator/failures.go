@@ -104,7 +104,7 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 	for i, g := range out.Groups {
 		newest[i] = g.Newest
 	}
-	o.markGone(ctx, newest...)
+	o.MarkSubscriptionGone(ctx, newest...)
 	out.Partial = p.After != ""
 	out.Next = p.After
 	slices.SortStableFunc(out.Groups, inOrderOfUrgency)

@@ -28,8 +28,8 @@ type Message struct {
 	Held bool `json:"held,omitempty"`
 	// GivenUp means that it has failed permanently because an operator has given it up.
 	GivenUp bool `json:"given_up,omitempty"`
-	// SubscriptionGone means that it has failed, and that a retry is refused with ErrSubscriptionGone. Only Read and
-	// Failures set it.
+	// SubscriptionGone means that it has failed, and that a retry is refused with ErrSubscriptionGone. Only Read,
+	// Failures and MarkSubscriptionGone set it.
 	SubscriptionGone bool `json:"subscription_gone,omitempty"`
 	// Erased means that it has no content any more, and cannot run again.
 	Erased bool `json:"erased,omitempty"`

@@ -89,8 +89,9 @@ func (d definitions) lacksHandler(id SubscriptionID, topic string, wasGivenUp bo
 	return gone
 }
 
-// markGone sets SubscriptionGone. A user who may not read the definitions still gets the messages.
-func (o *Operator) markGone(ctx context.Context, messages ...*Message) {
+// MarkSubscriptionGone sets SubscriptionGone in messages of this service. It sets it in none if the definitions of the
+// groups cannot be read, because the messages are of use without it.
+func (o *Operator) MarkSubscriptionGone(ctx context.Context, messages ...*Message) {
 	hasFailed := func(m *Message) bool { return m.Box == Received.String() && m.State == Failed }
 	if !slices.ContainsFunc(messages, hasFailed) {
 		return

@@ -20,7 +20,7 @@ type PauseEffects struct {
 	// siblings, and those that wait for a sibling in turn.
 	Delayed []string
 	// SagaParticipants has those of the paused and delayed subscriptions that are participants of sagas. Their steps
-	// time out, and are compensated, unless the group of the coordinator is paused too.
+	// time out during the pause, and are compensated, even if the group of the coordinator is paused too.
 	SagaParticipants []string
 }
 

@@ -209,21 +209,29 @@ func (o *Operator) siblingHalts(w *waits, l keyLine, row *storage.Row) (reasons 
 // readLines returns the lines of some unfinished inbox rows of one group and version, by key. They have the subscriptions
 // for which those rows can wait.
 func (w *waits) readLines(ctx context.Context, store storage.Storage, rows []*storage.Row) (map[string]keyLine, error) {
+	if len(rows) == 0 {
+		return nil, nil
+	}
+	subscribers := make([]string, len(rows))
+	for i, row := range rows {
+		subscribers[i] = row.Subscriber
+	}
+	return readHeads(ctx, store, rows, linkedTo(w.siblingsIn(versionGroupOf(rows[0])), subscribers...))
+}
+
+// readHeads is readLines with only the heads of some subscriptions, which are sorted.
+func readHeads(ctx context.Context, store storage.Storage, rows []*storage.Row, subscribers []string) (map[string]keyLine, error) {
 	keys := map[string]bool{}
-	subscribers := map[string]bool{}
 	for _, row := range rows {
 		if row.Key != "" {
 			keys[row.Key] = true
-			subscribers[row.Subscriber] = true
 		}
 	}
 	lines := map[string]keyLine{}
 	if len(keys) == 0 {
 		return lines, nil
 	}
-	g := versionGroupOf(rows[0])
-	q := storage.KeyHeadQuery{Version: g.version, Group: g.group, Keys: slices.Collect(maps.Keys(keys))}
-	q.Subscribers = linkedTo(w.siblingsIn(g), slices.Collect(maps.Keys(subscribers))...)
+	q := storage.KeyHeadQuery{Version: rows[0].Version, Group: rows[0].Group, Subscribers: subscribers, Keys: slices.Collect(maps.Keys(keys))}
 	heads, err := store.KeyHeads(ctx, q)
 	if err != nil {
 		return nil, err

@@ -7,10 +7,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -27,21 +29,28 @@ func TestJobsInTheBrokerAreGivenUpWithoutRunning(t *testing.T) {
 	api.publish("export", "first")
 	api.waitExactly(&ran, "first")
 	harness.Stop(t, worker)
+	api.publish("export", "older")
+	api.waitIdle()
+	time.Sleep(2 * time.Millisecond) // the database's clock must tell the older job from the others
+	since := time.Now().Format(time.RFC3339Nano)
+	time.Sleep(2 * time.Millisecond)
 	for range 600 {
 		api.publish("export", "mistake")
 	}
 	api.waitIdle()
-	const giveUp = "give-up --group g --subscriber export --state scheduled,retrying --since 1h --yes"
-	api.run(0, giveUp).has("Gave up 0", "Messages that are still in the broker are not included")
+	api.run(0, "give-up --group g --state scheduled --yes").has("Gave up 0", "Messages that are still in the broker are not included")
 	api.run(0, "doctor").has("info messages group g has had no instance since 2", "wait in the broker")
 
 	api.run(0, "pause g --subscriber export --force --reason mistake")
 	startWorker()
-	api.waitForUnfinished(600)
-	api.run(0, giveUp).has("Gave up 600")
+	api.waitForUnfinished(601)
+	var ids []string
+	for line := range strings.Lines(api.run(0, "export --box published --topic export --since "+since).stdout) {
+		ids = append(ids, decode[operator.Message](output{t: t, stdout: line}).MessageID)
+	}
+	api.run(0, "give-up --group g --subscriber export --yes", ids...).has("Gave up 600")
 	api.run(0, "resume g --subscriber export")
-	api.publish("export", "wanted")
-	api.waitExactly(&ran, "first", "wanted")
+	api.waitExactly(&ran, "first", "older")
 }
 
 var hintedCommand = regexp.MustCompile(`: gocap ([^\n]*?)(\. |\n)`)

@@ -148,6 +148,6 @@ func TestARetriedMessageRunsBeforeAChainOfWaitingSiblings(t *testing.T) {
 func TestPausingAParticipantWarnsOfTimeouts(t *testing.T) {
 	t.Parallel()
 	s := startService(t, "sqlite", newQueue(), saga.Participant("stock.reserve", new(harness.Journal).Handle, subscribe.Group("g")))
-	s.run(0, "pause g --subscriber stock.reserve").has("will time out", "paused too: stock.reserve")
-	s.run(0, "pause g").has("will time out", "paused too: stock.reserve")
+	s.run(0, "pause g --subscriber stock.reserve").has("will time out", "compensated: stock.reserve")
+	s.run(0, "pause g").has("will time out", "compensated: stock.reserve")
 }

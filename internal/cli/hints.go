@@ -13,7 +13,7 @@ import (
 // would read or even create other tables.
 
 // suggestedCommand finds the commands in a text.
-var suggestedCommand = regexp.MustCompile(`(: |')gocap `)
+var suggestedCommand = regexp.MustCompile("(: |['`])gocap ")
 
 // tableArgs returns the flags that have selected the tables, except --service, each followed by a space.
 func (w locationFlags) tableArgs() string {

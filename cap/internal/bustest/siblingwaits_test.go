@@ -191,3 +191,38 @@ func TestAKeyThatFailsInSeveralHandlersIsOneBlockedKey(t *testing.T) {
 		})
 	}
 }
+
+func TestNamingAPauseReadsNoRowsOfAllSiblingsForEach(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		const siblings, keys = 30, 5
+		var subs []subscribe.Subscription
+		var topics []string
+		for i := range siblings {
+			topics = append(topics, fmt.Sprint("t", i))
+			subs = append(subs, subscribe.To(topics[i], new(journal).handle))
+		}
+		s.start(quiet, subs...)
+		s.pauseSubscription("t0")
+		shop := s.otherService("shop")
+		for key := range keys {
+			shop.send(fmt.Sprint(key), topics...)
+		}
+		pass(5 * time.Second)
+		stats, err := s.operator.Stats(s.Context())
+		s.must(err)
+		var listed atomic.Int64
+		count := func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			l, err := s.store.List(ctx, f, p)
+			listed.Add(int64(len(l.Rows)))
+			return l, err
+		}
+		counting, err := operator.New(faultstore.Wrap(s.store, faultstore.Hooks{List: count}), operator.Config{})
+		s.must(err)
+		list, err := counting.SubscriptionStats(s.Context(), stats)
+		s.must(err)
+		if n := listed.Load(); n > 5*siblings*keys || len(list[siblings-1].WaitsFor) != 1 {
+			s.Errorf("%d rows were listed, and the last subscription waits for %+v", n, list[siblings-1].WaitsFor)
+		}
+	})
+}
