@@ -133,6 +133,31 @@ func TestNATSOldMessagesOfAnAddedTopicExpireWithoutALoss(t *testing.T) {
 	}
 }
 
+func TestNATSMessagesFromBeforeANewGroupExpireWithoutALoss(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}, MaxAge: time.Hour})
+	harness.Must(t, err)
+	g := newNATSGroup(t, cfg, true)
+	send(t, g.sender, "a", "expires", "old")
+	tr := closing(t, nats.New(cfg))
+	declare(t, tr, "g", "a")
+	declare(t, tr, "stopped", "a")
+	harness.Must(t, stream.Purge(t.Context(), jetstream.WithPurgeSequence(2))) // as max_age does
+	declare(t, tr, "g", "a")
+	declare(t, tr, "stopped", "a")
+	wantNoLoss(t, tr)
+	g.start("a")
+	send(t, g.sender, "a", "new")
+	g.want("old", "new")
+
+	harness.Must(t, stream.Purge(t.Context()))
+	declare(t, tr, "stopped", "a")
+	if losses := tr.Audit(t.Context()).Losses; !mentions(losses, "group stopped.v1 may not have received") {
+		t.Errorf("reported %q", losses)
+	}
+}
+
 func TestNATSLogsThatAGroupReadsTheStreamAgain(t *testing.T) {
 	t.Parallel()
 	cfg, _ := natsConfig(t)

@@ -67,7 +67,11 @@ func (g *group) addPatterns(ctx context.Context, state, previous *groupState, co
 func (g *group) mayExpire(state, previous *groupState, missed []string, stream jetstream.StreamConfig) bool {
 	allAdded := len(without(missed, previous.Patterns)) == len(missed)
 	inherited := len(state.Handover.positions(g.filters(missed...)...)) > 0
-	return allAdded && !inherited && (stream.MaxAge > 0 || discardsOld(stream))
+	return allAdded && !inherited && expiresMessages(stream)
+}
+
+func expiresMessages(stream jetstream.StreamConfig) bool {
+	return stream.MaxAge > 0 || discardsOld(stream)
 }
 
 // logRereading explains the delay of a pass that begins before the group's position.
