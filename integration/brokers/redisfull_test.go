@@ -9,6 +9,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
@@ -131,8 +132,49 @@ func TestRedisKeepsAChosenRetentionWhileItIsFull(t *testing.T) {
 	_, seen := listen(t, tr, "order.placed")
 	stored, _ := s.fill(tr)
 	seen.Wait(t, stored)
-	more, _ := s.fill(tr)
+	more, err := s.fill(tr)
 	s.wantKept(stored + more)
+	if !strings.Contains(err.Error(), "lower their Config.Retention") {
+		t.Errorf("Send returned %v", err)
+	}
+}
+
+func TestRedisReceiverNeedsOnlyInfoToFreeAFullServer(t *testing.T) {
+	t.Parallel()
+	s := newSmallRedis(t)
+	receiver := redisAs(t, s.client.Options().Addr, redisConsumerACL+" +info", redis.Config{})
+	_, seen := listen(t, closing(t, receiver), "order.placed")
+	tr := s.open()
+	stored, err := s.fill(tr)
+	if !strings.Contains(err.Error(), "+info") {
+		t.Errorf("Send returned %v", err)
+	}
+	seen.Wait(t, stored)
+	send(t, tr, "order.placed", strings.Repeat("x", 1<<20))
+}
+
+func TestRedisBurstOfOneMessageForEachTopicDrains(t *testing.T) {
+	t.Parallel()
+	s := newSmallRedis(t)
+	var plain, ordered harness.Journal
+	consumer := harness.Start(t, newBus(t, s.open(), parcels("g", &plain), parcels("ordered", &ordered)))
+	publisher := harness.Start(t, newBus(t, s.open()))
+	var want []string
+	for round := range 2 { // the second adds to streams that have been emptied
+		for i := range 24 {
+			p := parcel{fmt.Sprint(round, " ", i), make([]byte, 375<<10)}
+			harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, fmt.Sprint("order.topic", i), p))
+			want = append(want, p.ID)
+		}
+		plain.WaitFor(t, want)
+		ordered.WaitFor(t, want)
+	}
+	plain.Exactly(t, want)
+	ordered.Exactly(t, want)
+	wantHealthy(t, publisher, consumer)
+	if strings.Contains(s.log.String(), "level=ERROR") {
+		t.Errorf("the log is %q", s.log.String())
+	}
 }
 
 func TestRedisErrorOfAFullServerPointsToARetiredGroup(t *testing.T) {
@@ -145,7 +187,7 @@ func TestRedisErrorOfAFullServerPointsToARetiredGroup(t *testing.T) {
 	seen.Wait(t, 1)
 	s.awaitMaintenance()
 	stored, err := s.fill(tr)
-	if text := err.Error(); !strings.Contains(text, "retired.v1") || !strings.Contains(text, "XINFO GROUPS") || strings.Contains(text, "Retention") {
+	if text := err.Error(); !strings.Contains(text, "retired.v1") || !strings.Contains(text, "XINFO GROUPS") {
 		t.Errorf("Send returned %v", err)
 	}
 	s.wantKept(1 + stored)

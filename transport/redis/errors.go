@@ -29,9 +29,11 @@ func refusalOf(err error) (refusal, bool) {
 		return refusal{}, false
 	}
 	const migrating = "the hash slot is migrating; if that persists, complete the resharding"
+	const memory = "raise maxmemory, or look for a stopped or retired group with XINFO GROUPS; if there is none, " +
+		"grant the receivers +info, or lower their Config.Retention if they have one; see docs/redis.md#a-full-server"
 	const quota = "raise the limits of the hosted server's plan"
 	for _, r := range []refusal{
-		{code: "OOM", transient: true, perKey: true, remedy: "raise maxmemory, or look for a stopped or retired group with XINFO GROUPS; see docs/redis.md#a-full-server"},
+		{code: "OOM", transient: true, perKey: true, remedy: memory},
 		{code: "NOREPLICAS", transient: true, remedy: "connect a replica, or lower min-replicas-to-write"},
 		{code: "max number of clients", transient: true, remedy: "raise maxclients"},
 		{code: "max requests limit exceeded", transient: true, remedy: quota},
