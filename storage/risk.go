@@ -11,6 +11,8 @@ type Risk struct {
 	Kind RiskKind
 	// Text gives the cause and the remedy. The bus logs a risk again whenever its text changes.
 	Text string
+	// Accepted means that the storage's configuration allows the risk, as with AllowLoss. It is logged at the level Info.
+	Accepted bool
 }
 
 // String returns the text.

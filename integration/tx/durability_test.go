@@ -27,7 +27,7 @@ func TestCrashSettingsAreLoggedOnceAndNoted(t *testing.T) {
 	check := func(t *testing.T, store *gormstore.Store) {
 		t.Helper()
 		var log harness.LogBuffer
-		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithLog(&log, slog.LevelWarn))
+		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithLog(&log, slog.LevelInfo)) // SQLite has AllowLoss here
 		notes := fmt.Sprint(bus.Health(t.Context()).Notes)
 		for text, query := range warnings[store.DB().Name()] {
 			if want := harness.Int(t, store.DB(), query); strings.Count(notes, text) != want || strings.Count(log.String(), text) != want {
@@ -42,9 +42,13 @@ func TestCrashSettingsAreLoggedOnceAndNoted(t *testing.T) {
 		store, err := postgres.Open(harness.WithSetting(t, harness.NewPostgres(t), "synchronous_commit", "off"), postgres.Config{AllowLoss: true})
 		harness.Must(t, err)
 		t.Cleanup(func() { harness.Must(t, store.Close()) })
-		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}))
+		var log harness.LogBuffer
+		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithLog(&log, slog.LevelInfo))
 		if settings := bus.Health(t.Context()).Settings; !harness.Mentions(settings, "synchronous_commit is off") {
 			t.Errorf("the settings are %q", settings)
+		}
+		if text := log.String(); strings.Count(text, "synchronous_commit is off") != 1 || strings.Contains(text, "weakens a guarantee") {
+			t.Errorf("the log is %s", text)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package rocketmq
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -36,6 +37,27 @@ func TestOnlyReplicationThatWaitsIsSafe(t *testing.T) {
 		stopsWithoutReplica := safe && !strings.Contains(text, "enable")
 		if losesInPowerFailure(remoting.Broker{}, settings) == stopsWithoutReplica {
 			t.Errorf("%s is misjudged with ASYNC_FLUSH while its replica is down", text)
+		}
+	}
+}
+
+func TestAllowLossAcceptsWhatConcernsTheDiskButNotTheRetention(t *testing.T) {
+	t.Parallel()
+	for _, allowLoss := range []bool{false, true} {
+		tr := New(Config{AllowLoss: allowLoss})
+		settings := map[string]string{"flushDiskType": "ASYNC_FLUSH", "fileReservedTime": "48"}
+		found := tr.auditor.Audit(t.Context(), func(context.Context) ([]string, error) {
+			return append(tr.unsafeSettings(remoting.Broker{Name: "a"}, settings), tr.unsafeSettings(remoting.Broker{Name: "b"}, settings)...), nil
+		})
+		names := map[string]bool{}
+		for text, setting := range found.Details {
+			names[setting.Name] = true
+			if setting.Accepted != (allowLoss && !strings.Contains(text, "fileReservedTime")) {
+				t.Errorf("with AllowLoss %t, %q has %+v", allowLoss, text, setting)
+			}
+		}
+		if len(found.Settings) != 6 || len(names) != 3 {
+			t.Errorf("the findings are %+v", found)
 		}
 	}
 }
