@@ -173,7 +173,7 @@ func TestErasureLeavesNothingOfSagas(t *testing.T) {
 				harness.Must(t, checkout.Signal(ctx, orders.bus, cap.NoTx, id, "approval", customer))
 			}
 			orders.waitFor("saga show checkout "+id, "Status attention")
-			erase(cli.ExitProblems, id).has("has not finished", "gocap saga abort")
+			erase(cli.ExitProblems, id).has("has not finished", "gocap --db", "saga abort")
 			if id == "aborted" {
 				orders.run(0, "saga retry --all --yes --cause", "kept for "+customer) // the audit log keeps a cause whether or not it matches
 				orders.waitFor("saga show checkout "+id, "Status attention")
