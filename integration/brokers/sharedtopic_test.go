@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
@@ -203,16 +205,61 @@ func TestRunningServicesMoveToASharedTopic(t *testing.T) {
 	}
 }
 
+func TestASecondCutoverReportsNoLoss(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	url := "redis://" + runRedis(t, "port", "")
+	store := newStore()
+	for _, prefixes := range [][2]string{{"first:", "second:"}, {"second:", "third:"}} {
+		from := closing(t, redis.New(redis.Config{URL: url, Prefix: prefixes[0]}))
+		to := closing(t, redis.New(redis.Config{URL: url, Prefix: prefixes[1]}))
+		var seen harness.Journal
+		bus := harness.StartBus(t, store, cutover.New(cutover.Config{SendTo: from, AlsoReceive: to}), harness.WithSubscriptions(harness.Subscribe(placed, seen.Handle)))
+		seen.WaitFor(t, harness.PublishRange(t, bus, placed, 0, 1))
+		wantNoLoss(t, from, to)
+		harness.Stop(t, bus)
+	}
+
+	harness.Must(t, redisClient(t, url).Del(t.Context(), "third:"+placed).Err())
+	from := closing(t, redis.New(redis.Config{URL: url, Prefix: "second:"}))
+	to := closing(t, redis.New(redis.Config{URL: url, Prefix: "third:"}))
+	swapped := cutover.New(cutover.Config{SendTo: to, AlsoReceive: from})
+	wantReason(t, harness.StartBus(t, store, swapped, harness.WithSubscriptions(harness.Subscribe(placed, new(harness.Journal).Handle))), "disappeared")
+}
+
+func TestCutoverBetweenKafkaClustersReportsNoLoss(t *testing.T) {
+	t.Parallel()
+	open := func() adapter {
+		return closing(t, kafka.New(kafka.Config{Brokers: startKafka(t).ListenAddrs()[0], Partitions: 1, RefreshInterval: refresh}))
+	}
+	from, to := open(), open()
+	bus, seen := listen(t, cutover.New(cutover.Config{SendTo: from, AlsoReceive: to}), placed)
+	send(t, from, placed, "on the old cluster")
+	send(t, to, placed, "on the new cluster")
+	seen.Wait(t, 2)
+	harness.Stop(t, bus) // which records the positions
+	wantNoLoss(t, from, to)
+}
+
 func TestCutoverRefusesTwoLayoutsWithOneRedisPrefix(t *testing.T) {
 	t.Parallel()
-	for prefix, refused := range map[string]bool{"": true, "shared:": false} {
-		tr := cutover.New(cutover.Config{
-			SendTo:      closing(t, redis.New(redis.Config{})),
-			AlsoReceive: closing(t, redis.New(redis.Config{Prefix: prefix, Stream: "shop"})),
-		})
-		_, err := cap.New(harness.Options(newStore(), tr))
-		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "another Config.Prefix") {
-			t.Errorf("with the prefix %q, New returned %v", prefix, err)
+	behind := func(sentinel, stream string) redis.Config {
+		return redis.Config{Stream: stream, Options: &goredis.UniversalOptions{MasterName: "mymaster", Addrs: []string{sentinel}}}
+	}
+	for name, c := range map[string]struct {
+		from, to redis.Config
+		refused  bool
+	}{
+		"one prefix":       {to: redis.Config{Stream: "shop"}, refused: true},
+		"another prefix":   {to: redis.Config{Prefix: "shared:", Stream: "shop"}},
+		"another database": {to: redis.Config{URL: "redis://localhost:6379/1", Stream: "shop"}},
+		"one Sentinel":     {from: behind("127.0.0.1:1", ""), to: behind("127.0.0.1:1", "shop"), refused: true},
+		"two Sentinels":    {from: behind("127.0.0.1:1", ""), to: behind("127.0.0.1:2", "shop")},
+	} {
+		tr := cutover.New(cutover.Config{SendTo: closing(t, redis.New(c.from)), AlsoReceive: closing(t, redis.New(c.to))})
+		_, err := cap.New(harness.Options(newStore(), tr)) // it connects to nothing
+		if (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "another Config.Prefix") {
+			t.Errorf("with %s, New returned %v", name, err)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/transport"
@@ -20,6 +22,30 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 		}
 	}
 	return New(cfg)
+}
+
+// Locate implements transport.Locator. The text is the same after a swap, but differs from that of an
+// earlier move, whose queues the new broker would seem to have lost.
+func (t *Transport) Locate(group string) string {
+	var places []string
+	for _, s := range t.sides() {
+		place := s.Traits().Destination
+		if locator, ok := transport.As[transport.Locator](s.Transport); ok {
+			place += "\x00" + locator.Locate(group)
+		}
+		places = append(places, place)
+	}
+	slices.Sort(places)
+	return strings.Join(places, "\x00")
+}
+
+// forBoth returns the source that each broker gets. Two of one kind would take each other's positions for
+// their own, as two Kafka clusters do for a topic of the same name.
+func (t *Transport) forBoth(src transport.Source) transport.Source {
+	if t.sending.Traits().Name == t.other.Traits().Name {
+		src.Positions = nil
+	}
+	return src
 }
 
 // KeyRunLimit implements transport.KeyRunLimiter for SendTo.
@@ -42,6 +68,7 @@ func (t *Transport) VerifySource(ctx context.Context, src transport.Source) erro
 
 // Declare implements transport.Declarer.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
+	src = t.forBoth(src)
 	for _, s := range t.sides() {
 		s.group(src)
 	}

@@ -1,9 +1,10 @@
 // Package redis is a transport on Redis Streams, for Redis 7.0 or newer.
 //
-//	tr := redis.New(redis.Config{URL: "redis://localhost:6379/0"})
+//	tr := redis.New(redis.Config{URL: "redis://localhost:6379/0", Stream: "shop"})
 //	defer tr.Close()
 //
-// Each topic is a stream, and each group a consumer group. See docs/redis.md.
+// Config.Stream carries all topics, which keeps a key's order across them. Without it, each topic is a
+// stream, and a group with several needs Options.OrderPerTopic. Each group is a consumer group. See docs/redis.md.
 package redis
 
 import (
@@ -11,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 
@@ -82,11 +84,15 @@ func (t *Transport) Traits() transport.Traits {
 
 // ReceiveBeside is called by package cutover. It refuses a transport with which this one would compete for the leases of ordered groups.
 func (t *Transport) ReceiveBeside(other transport.Transport) error {
-	if o, ok := transport.As[*Transport](other); ok && o.address == t.address && o.cfg.Prefix == t.cfg.Prefix {
-		return errors.New("redis: both transports have the same server and prefix, so an ordered group " +
-			"would receive from only one of them; give the new one another Config.Prefix")
+	o, ok := transport.As[*Transport](other)
+	if !ok || o.cfg.Prefix != t.cfg.Prefix || o.cfg.Stream == t.cfg.Stream {
+		return nil
 	}
-	return nil
+	if o.address != t.address || !slices.Equal(o.cfg.sentinels(), t.cfg.sentinels()) {
+		return nil
+	}
+	return errors.New("redis: both layouts have the same server and prefix, so an ordered group " +
+		"would receive from only one of them; give the new one another Config.Prefix")
 }
 
 // Close closes the connections. Call it after the bus has stopped.
