@@ -22,7 +22,7 @@ func checkLayout(o *Options, subs []subscribe.Subscription) error {
 		return nil
 	}
 	return &FieldError{Field: "OrderPerTopic", Problem: fmt.Sprintf("the transport orders each topic by itself, so %s, as a refund before its charge. "+
-		"To keep a key's order across topics, set %s in all services before their first message. To accept an order only within each topic, "+
-		"set Options.OrderPerTopic. A service without keys, or with only foreign producers, just sets that option, and so does one that "+
-		"already runs on separate topics; see docs/transports.md#one-topic-or-many", harm, traits.SharedTopicSetting)}
+		"If the service already runs on these topics, set Options.OrderPerTopic, which accepts that and changes nothing else. "+
+		"A service without keys, or with only foreign producers, also just sets it. To keep the order in a new system, "+
+		"set %s in all services, including the publishers; see docs/transports.md#one-topic-or-many", harm, traits.SharedTopicSetting)}
 }

@@ -14,6 +14,7 @@ func ExampleNew() {
 		URL:       "pulsar+ssl://pulsar.example:6651",
 		AdminURL:  "https://pulsar.example:8443",
 		Namespace: "shop/orders",
+		Topic:     "all",
 		Token: func() (string, error) {
 			token, err := os.ReadFile("/run/secrets/pulsar-token")
 			return strings.TrimSpace(string(token)), err
@@ -21,5 +22,5 @@ func ExampleNew() {
 	})
 	defer func() { _ = tr.Close() }() // after the bus has stopped
 	fmt.Println(tr.Traits().Destination)
-	// Output: pulsar://pulsar.example:6651/shop/orders/
+	// Output: pulsar://pulsar.example:6651/shop/orders/all
 }

@@ -1,10 +1,11 @@
 // Package pulsar is a transport on Apache Pulsar, using the official Go client. It is a module
 // of its own, because that client has many dependencies.
 //
-//	tr := pulsar.New(pulsar.Config{URL: "pulsar://localhost:6650", AdminURL: "http://localhost:8080"})
+//	tr := pulsar.New(pulsar.Config{URL: "pulsar://localhost:6650", AdminURL: "http://localhost:8080", Topic: "shop"})
 //	defer tr.Close()
 //
-// Each topic is a Pulsar topic, and each group a subscription on its topics. See docs/pulsar.md.
+// Config.Topic carries all topics, which keeps a key's order across them. Without it, each topic is a Pulsar
+// topic, and a group with several needs Options.OrderPerTopic. Each group is a subscription. See docs/pulsar.md.
 package pulsar
 
 import (

@@ -1,8 +1,11 @@
 // Package sqs is a transport on Amazon SNS and SQS.
 //
 //	awsConfig, err := config.LoadDefaultConfig(ctx)
-//	tr := sqs.New(sqs.Config{AWS: awsConfig, Account: "123456789012"})
+//	tr := sqs.New(sqs.Config{AWS: awsConfig, Account: "123456789012", Topic: "shop"})
 //	defer tr.Close()
+//
+// Config.Topic carries all topics, which keeps a key's order across them. Without it, each topic is an
+// SNS topic, and a group with several needs Options.OrderPerTopic.
 //
 // SNS topics fan out to one SQS queue per group. The package has run only on a simulator, not
 // against AWS. See docs/sqs.md.
