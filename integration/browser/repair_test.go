@@ -107,7 +107,7 @@ func TestThePagesOfARepairSayWhatTheyLeaveOut(t *testing.T) { //nolint:parallelt
 	_, err = op.Pause(t.Context(), "mail", operator.PauseOptions{Force: true})
 	harness.Must(t, err)
 	b.visit("")
-	b.see(".tiles", "for paused groups: 40")
+	b.see(".tiles", "for groups that do not receive: 40")
 	b.wantTexts(".queues tr:has(.paused) td:nth-child(2)", "40")
 	b.see("#blocked", "account-1")
 	b.see("#blocked", "running")
