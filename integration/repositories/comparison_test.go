@@ -23,11 +23,19 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// difference is a call that gocap refuses on purpose.
+// difference is a call whose outcome differs on purpose.
 type difference struct {
 	call      string
+	kinds     []string // those that differ in every entrance; if there are none, entrances decides
 	entrances []string // empty for all that share a transaction
-	words     string   // of the error
+	words     string   // of the outcome
+}
+
+func (d difference) appliesTo(kind string, e entrance) bool {
+	if d.kinds != nil {
+		return slices.Contains(d.kinds, kind)
+	}
+	return e.shared && (d.entrances == nil || slices.Contains(d.entrances, e.name))
 }
 
 func intendedDifferences() []difference {
@@ -35,6 +43,8 @@ func intendedDifferences() []difference {
 		// The writes would be kept without the message's success.
 		{call: "COMMIT", words: "gocap: "},
 		{call: "ANALYZE TABLE", words: "gocap: "},
+		// mysql.Open interpolates a write, in which 0.29 is an exact decimal. A prepared one has a DOUBLE, and stores 28.
+		{call: "a float argument in a write", kinds: []string{"mariadb", "mariadb PrepareStmt"}, words: "float64 29"},
 		// These rows are in memory, and only pgx's driver can take the destination out of its scanner.
 		{call: "SQLScanner for a type that is not registered", entrances: []string{"the context", "a savepoint"}, words: "pass the destination itself"},
 	}
@@ -215,12 +225,10 @@ func (s *site) compare(c call, e entrance, want string) {
 	s.Helper()
 	got, endErr := s.outcomeOf(c, e.enter)
 	differences := intendedDifferences()
-	i := slices.IndexFunc(differences, func(d difference) bool {
-		return d.call == c.name && e.shared && (d.entrances == nil || slices.Contains(d.entrances, e.name))
-	})
+	i := slices.IndexFunc(differences, func(d difference) bool { return d.call == c.name && d.appliesTo(s.kind, e) })
 	switch {
 	case i >= 0 && !strings.Contains(got, differences[i].words):
-		s.Errorf("%s in %s gives %s, want an error with %q", c.name, e.name, got, differences[i].words)
+		s.Errorf("%s in %s gives %s, want %q in it", c.name, e.name, got, differences[i].words)
 	case i < 0 && (got != want || endErr != nil):
 		s.Errorf("%s in %s ends with %v, and gives\n%s\nwant\n%s", c.name, e.name, endErr, got, want)
 	}

@@ -198,6 +198,13 @@ func ordinaryCalls() []call {
 		{"every column as any, without arguments", "", querying("SELECT * FROM samples ORDER BY id")},
 		{"aggregates as any", "", querying("SELECT count(*), sum(id), avg(price), max(longitude), min(at) FROM samples WHERE id = ?", 1)},
 		{"arguments as any", "mysql", querying("SELECT ?, ?, ?, ?, ?", 1, 1.5, "text", true, nil)},
+		{"a float argument in a read", "mysql", querying("SELECT FLOOR(100 * ?), price * ? FROM samples WHERE id = 1", 0.29, 1.1)},
+		{"a float argument in a write", "mysql", func(ctx context.Context, h handles) (any, error) {
+			if _, err := h.sql.ExecContext(ctx, "UPDATE samples SET amount = FLOOR(id * 100 * ?) WHERE id = 1", 0.29); err != nil {
+				return nil, err
+			}
+			return querying("SELECT amount FROM samples WHERE id = 1")(ctx, h)
+		}},
 		{"no rows", "", querying("SELECT name FROM samples WHERE id = ?", 9)},
 		{"an unknown column", "", querying("SELECT missing FROM samples WHERE id = ?", 1)},
 		{"too many arguments", "mysql", querying("SELECT name FROM samples WHERE id = ?", 1, 2)},

@@ -114,6 +114,18 @@ func TestPreparedQueryOfATransactionIsPreparedOnce(t *testing.T) {
 	}
 }
 
+func TestPrepareStmtPreparesNoWriteInGocapsTransaction(t *testing.T) {
+	t.Parallel()
+	s, pool := openPlaces(t)
+	tx, err := s.Begin(t.Context())
+	must(t, err)
+	db := tx.Value().(*gorm.DB).Session(&gorm.Session{PrepareStmt: true})
+	must(t, errors.Join(db.Create(&place{Name: "one"}).Error, db.Find(new([]place)).Error, tx.Rollback()))
+	if n := sessionCounter(t, pool, "Com_stmt_prepare"); n != 1 {
+		t.Errorf("%d statements were prepared, want only the read", n)
+	}
+}
+
 func queryThrice(ctx context.Context, tx gorm.ConnPool) error {
 	stmt, err := tx.PrepareContext(ctx, "SELECT ?")
 	if err != nil {

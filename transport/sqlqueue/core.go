@@ -181,7 +181,7 @@ func (c *core) each(ctx context.Context, f func(scan func(...any) error) error, 
 }
 
 func eachRow(ctx context.Context, db querier, f func(scan func(...any) error) error, query string, args []any) error {
-	rows, err := db.QueryContext(ctx, query, args...)
+	rows, err := db.QueryContext(mysqltx.WithProtocol(ctx, mysqltx.AsText), query, args...)
 	if err != nil {
 		return err
 	}

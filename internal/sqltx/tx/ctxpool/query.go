@@ -27,7 +27,8 @@ type bounder interface {
 // readOf takes the statement with which the query is run, or nil.
 func (c *conn) readOf(ctx context.Context, text string, s *stmt) read {
 	r := read{text: text}
-	r.prepares = c.backend.Syntax == sqlkind.MySQL && (s != nil || mysqltx.ProtocolOf(ctx) == mysqltx.Prepared)
+	isWanted := s != nil || mysqltx.ProtocolOf(ctx) == mysqltx.Prepared
+	r.prepares = c.backend.Syntax == sqlkind.MySQL && isWanted && sqlkind.ReturnsData(text)
 	if s != nil && s.tx == c.tx {
 		r.stmt = s.real
 	}
@@ -42,7 +43,8 @@ func (r read) run(ctx context.Context, on any, args []any) (_ *sql.Rows, done fu
 	}
 	prepared := r.stmt
 	if runner, ok := on.(Runner); ok && prepared == nil && r.prepares {
-		switch prepared, err = runner.PrepareContext(ctx, r.text); {
+		prepared, err = runner.PrepareContext(ctx, r.text)
+		switch {
 		case err == nil:
 			done = func() { _ = prepared.Close() } // the next statement reports a broken connection
 		case !mysqltx.RefusesToPrepare(err) && !errors.Is(err, errors.ErrUnsupported):
@@ -50,11 +52,13 @@ func (r read) run(ctx context.Context, on any, args []any) (_ *sql.Rows, done fu
 		}
 	}
 	var rows *sql.Rows
-	if querier, ok := on.(txsession.Querier); prepared != nil {
+	querier, canQuery := on.(txsession.Querier)
+	switch {
+	case prepared != nil:
 		rows, err = prepared.QueryContext(ctx, args...)
-	} else if ok {
+	case canQuery:
 		rows, err = querier.QueryContext(ctx, r.text, args...)
-	} else {
+	default:
 		err = fmt.Errorf("gocap: the context's transaction is a %T, which has no QueryContext", on)
 	}
 	return rows, done, err
