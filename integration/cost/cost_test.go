@@ -67,7 +67,7 @@ func TestReadsDoNotGrowWithTheBacklog(t *testing.T) {
 			t.Run("waiting/"+name, func(t *testing.T) {
 				health := measure{name: "Health", run: checkHealth}
 				if name == "retrying" { // its search for failed rows passes those that retry, up to the limit of a listing
-					health = measure{name: "Health", run: checkHealth, most: 5 * listingLimit, limited: true}
+					health = measure{name: "Health", run: checkHealth, most: 10 * listingLimit, limited: true} // MariaDB also counts its temporary tables
 				}
 				compare(t, s(t), waitingBacklogs()[name], health,
 					measure{name: "a fresh message", run: publishFresh},
@@ -158,6 +158,9 @@ func compare(t *testing.T, db database, b backlog, measures ...measure) {
 func (m measure) check(t *testing.T, db database, ofSmall, ofLarge cost) {
 	t.Helper()
 	t.Logf("%s: %.1f reads beside the small backlog, and %.1f beside the large one", m.name, ofSmall.perUnit(), ofLarge.perUnit())
+	if ofSmall.reads == 0 || ofLarge.reads == 0 {
+		t.Errorf("the database has counted no read of %s", m.name)
+	}
 	withoutNoise := cost{ofLarge.reads - db.noise, ofLarge.units}
 	if withoutNoise.perUnit() >= 2*ofSmall.perUnit() && !m.limited {
 		t.Errorf("the reads of %s have doubled", m.name)

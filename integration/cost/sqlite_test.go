@@ -13,6 +13,7 @@ import (
 	"modernc.org/sqlite"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -32,7 +33,11 @@ func startSQLite(*testing.T) server {
 			harness.Must(t, err)
 			return gormstore.New(db, gormstore.Config{Closer: pool, AllowLoss: true})
 		}
-		return database{open: open, countsPages: true, reads: func() int { return int(counter.pages.Load()) }}
+		reads := func() int {
+			testwait.Eventually(t, "the connections are closed", func() bool { return counter.open.Load() == 0 })
+			return int(counter.pages.Load())
+		}
+		return database{open: open, countsPages: true, reads: reads}
 	}
 }
 
@@ -40,6 +45,7 @@ func startSQLite(*testing.T) server {
 type pageCounter struct {
 	dsn   string
 	pages atomic.Int64
+	open  atomic.Int64 // connections
 }
 
 func (c *pageCounter) Driver() driver.Driver { return &sqlite.Driver{} }
@@ -49,6 +55,7 @@ func (c *pageCounter) Connect(context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.open.Add(1)
 	return countedConn{conn.(sqliteConn), c}, nil //nolint:forcetypeassert // as all connections of this driver
 }
 
@@ -74,5 +81,6 @@ func (c countedConn) Close() error {
 	hits, _, hitsErr := c.Status(sqlite.DBStatusCacheHit, reset)
 	misses, _, missesErr := c.Status(sqlite.DBStatusCacheMiss, reset)
 	c.counter.pages.Add(int64(hits + misses))
+	c.counter.open.Add(-1)
 	return errors.Join(hitsErr, missesErr, c.sqliteConn.Close())
 }

@@ -6,13 +6,15 @@ package format14
 import (
 	"context"
 	"encoding/json"
-	"errors"
+	"log"
 	"os"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/integration/upgrade/service/format13"
+	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 )
 
 // Features implements service.Features.
@@ -25,29 +27,31 @@ func New() *Features { return &Features{format13.New()} }
 func (f *Features) Execute(ctx context.Context, bus *cap.Bus, c service.Command, reply *service.Reply) error {
 	switch c.Op {
 	case "replay": // the reply is the number of replayed messages
-		done, err := replay(ctx, bus, nil)
+		done, err := replay(ctx, bus.Options().Storage)
 		if err == nil {
 			reply.State, err = json.Marshal(done)
 		}
 		return err
 	case "replay and exit":
-		_, err := replay(ctx, bus, operator.ProgressFunc(exitAfterAChange))
-		return errors.Join(err, errors.New("the replay has changed no row"))
+		_, err := replay(ctx, faultstore.Wrap(bus.Options().Storage, faultstore.Hooks{DeleteEntry: exitBeforeTheEnd}))
+		log.Fatal("the replay has ended without deleting its record: ", err)
 	}
 	return f.Features.Execute(ctx, bus, c, reply)
 }
 
-func replay(ctx context.Context, bus *cap.Bus, progress operator.Progress) (done int, _ error) {
-	op, err := bus.Operator()
+func replay(ctx context.Context, store storage.Storage) (done int, _ error) {
+	op, err := operator.New(store, operator.Config{})
 	if err != nil {
 		return 0, err
 	}
-	result, err := op.Replay(ctx, operator.Filter{Box: operator.Received, Group: "plain"}, operator.Bulk{ConfirmReplay: true, Progress: progress})
+	result, err := op.Replay(ctx, operator.Filter{Box: operator.Received, Group: "plain"}, operator.Bulk{ConfirmReplay: true})
 	return result.Done, err
 }
 
-func exitAfterAChange(soFar operator.Result) {
-	if soFar.Done > 0 {
+// exitBeforeTheEnd ends the process when a replay is about to record that it has finished.
+func exitBeforeTheEnd(_ context.Context, kind, _ string) error {
+	if kind == "unfinished-replay" {
 		os.Exit(0)
 	}
+	return nil
 }

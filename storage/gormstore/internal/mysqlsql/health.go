@@ -62,11 +62,18 @@ func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box,
 		return nil, err
 	}
 	var list []storage.VersionRows
+	counted := map[string]int{}
 	count := func(version, rows string, args ...any) error {
+		if counted[version] >= limit {
+			return nil
+		}
 		found, err := dialect.SQL("SELECT n.version, n.few, EXISTS (SELECT 1 FROM "+d.Tables().Instances+
 			" WHERE box = ? AND version = n.version AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+
 			") FROM (SELECT CAST(? AS BINARY) AS version, count(*) AS few FROM ("+rows+" LIMIT ?) AS f WHERE f.counts) AS n WHERE n.few > 0",
-			append(append([]any{[]byte(b.String()), []byte(version)}, args...), limit)...).VersionRows(ctx, db)
+			append(append([]any{[]byte(b.String()), []byte(version)}, args...), limit-counted[version])...).VersionRows(ctx, db)
+		for _, v := range found {
+			counted[version] += v.Rows
+		}
 		list = append(list, found...)
 		return err
 	}
