@@ -257,7 +257,10 @@ func readStats(t *testing.T, store harness.Store, b backlog, _ int) (calls int) 
 	s := start(t, withoutScans{Storage: store}, b.siblings, 0)
 	defer harness.Stop(t, s.Bus)
 	for range total {
-		_, err := operatorOf(t, store).WithStatsLimit(1000).Stats(t.Context())
+		op := operatorOf(t, store).WithStatsLimit(1000)
+		stats, err := op.Stats(t.Context())
+		harness.Must(t, err)
+		_, err = op.SubscriptionStats(t.Context(), stats)
 		harness.Must(t, err)
 	}
 	return total

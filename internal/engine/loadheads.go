@@ -65,3 +65,10 @@ func loadKeyHeads(ctx context.Context, loader storage.HeadLoader, q storage.KeyH
 	}
 	return all, len(found) == len(queries), err
 }
+
+// NewestReceived returns the last page of the inbox without content, the newest row first. It has rows of all versions.
+func (lease *Lease) NewestReceived(ctx context.Context) ([]*storage.Row, error) {
+	defer lease.watchdog.Enter(ctx, "reading the newest rows")()
+	page, err := lease.renewer.store.List(ctx, storage.Filter{Box: storage.Inbox}, storage.Page{Limit: storage.MaxPage})
+	return page.Rows, err
+}

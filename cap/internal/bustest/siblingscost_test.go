@@ -140,7 +140,7 @@ func TestRowThatWasReadAheadWaitsForAllItsSiblings(t *testing.T) {
 }
 
 // A page of keys takes 100 ms. Another role stores the messages, so only a scan can find them.
-func TestKeysBehindAPausedSiblingDelayNoOtherSubscription(t *testing.T) {
+func TestKeysBehindAPausedSiblingDelayNoOtherKey(t *testing.T) {
 	t.Parallel()
 	inService(t, func(s *service) {
 		var j journal
@@ -153,7 +153,7 @@ func TestKeysBehindAPausedSiblingDelayNoOtherSubscription(t *testing.T) {
 		s.storeUnowned(slices.Concat(numbered("placed", 0, 1000), numbered("paid", 0, 1000))...)
 		pass(time.Minute)
 		for n := range 20 {
-			text := fmt.Sprint("registered customer", n)
+			text := fmt.Sprint([]string{"registered", "paid"}[n%2], " ", 50*n, "b")
 			s.storeUnowned(text)
 			pass(2 * time.Second)
 			s.wantCalls(&j, text)
