@@ -139,7 +139,8 @@ func (o *Order) scan(ctx context.Context, lease *engine.Lease, queues []*KeyLane
 				more = more || !o.cursors[p.queue()].blocked
 			}
 		}
-		if took := time.Since(asked); blocked {
+		if blocked {
+			took := time.Since(asked)
 			o.blockedRest = later(o.blockedRest, time.Now()).Add(9 * took)
 			o.spent -= took
 		}
