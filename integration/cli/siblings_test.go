@@ -66,6 +66,7 @@ func TestWithdrawingBlockedKeysRunsNoneOfTheirMessages(t *testing.T) {
 				testenv.Full(t)
 			}
 			eachBackend(t, func(t *testing.T, start func(...subscribe.Subscription) service) {
+				t.Helper()
 				var payments harness.Journal
 				down := func(context.Context, string) error { return errors.New("down") }
 				s := start(harness.Subscribe("placed", down, subscribe.CircuitBreaker(subscribe.BreakerConfig{})), harness.Subscribe("paid", payments.Handle))
@@ -105,6 +106,7 @@ func TestARetriedMessageRunsBeforeAChainOfWaitingSiblings(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			eachBackend(t, func(t *testing.T, start func(...subscribe.Subscription) service) {
+				t.Helper()
 				var handled harness.Journal
 				var fixed atomic.Bool
 				failWith := func(err error) func(context.Context, string) error {

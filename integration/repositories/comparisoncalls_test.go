@@ -84,7 +84,7 @@ func readAny(rows *sql.Rows, err error) (any, error) {
 
 func querying(query string, args ...any) func(context.Context, handles) (any, error) {
 	return func(ctx context.Context, h handles) (any, error) {
-		return readAny(h.sql.QueryContext(ctx, h.bind(query), args...)) //nolint:rowserrcheck // readAny does
+		return readAny(h.sql.QueryContext(ctx, h.bind(query), args...))
 	}
 }
 
@@ -94,9 +94,9 @@ func preparing(query string, args ...any) func(context.Context, handles) (any, e
 		if err != nil {
 			return nil, err
 		}
-		defer stmt.Close()
-		first, err := readAny(stmt.QueryContext(ctx, args...))       //nolint:rowserrcheck // readAny does
-		second, againErr := readAny(stmt.QueryContext(ctx, args...)) //nolint:rowserrcheck // likewise
+		defer stmt.Close() //nolint:errcheck // the rollback reports a broken connection
+		first, err := readAny(stmt.QueryContext(ctx, args...))
+		second, againErr := readAny(stmt.QueryContext(ctx, args...))
 		return []any{first, second}, errors.Join(err, againErr)
 	}
 }
