@@ -29,8 +29,8 @@ func fewKeys(o options) (rows []scenario) {
 			variant{"two siblings", 3000, keyedBacklog{keys: 1, topics: 2, instances: 1}.drain},
 			variant{"five siblings", 3000, keyedBacklog{keys: 1, topics: 5, instances: 1}.drain})
 		row("ten busy keys in two siblings",
-			variant{"1 instance", 10_000, keyedBacklog{keys: 10, topics: 2, instances: 1}.drain},
-			variant{"3 instances", 10_000, keyedBacklog{keys: 10, topics: 2, instances: 3}.drain})
+			variant{"1 instance", 25_000, keyedBacklog{keys: 10, topics: 2, instances: 1}.drain},
+			variant{"3 instances", 25_000, keyedBacklog{keys: 10, topics: 2, instances: 3}.drain})
 	}
 	return rows
 }
