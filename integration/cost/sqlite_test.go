@@ -13,12 +13,15 @@ import (
 	"modernc.org/sqlite"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
 // SQLite counts the pages that a connection has visited, so the test needs its own pool.
-func startSQLite(*testing.T) server {
+func startSQLite(t *testing.T) server {
+	t.Helper()
+	testenv.Full(t)
 	return func(t *testing.T) database {
 		t.Helper()
 		// In deep trees of small pages, one level more does not double the pages of a lookup.

@@ -35,6 +35,7 @@ const (
 const (
 	brokersPackage = "./integration/brokers"
 	torturePackage = "./integration/torture"
+	costPackage    = "./integration/cost"
 )
 
 // Three parts share integration/brokers. The part brokers skips exactly what the other two run, so it
@@ -61,7 +62,7 @@ func allParts() []part {
 			name: "storages",
 			owns: []string{
 				"./storage/...", "./idempotency/...", "./internal/sqltx/...",
-				"./integration/cost", "./integration/differential", "./integration/drivers/...", "./integration/schema", "./integration/tracking",
+				costPackage, "./integration/differential", "./integration/drivers/...", "./integration/schema", "./integration/tracking",
 			},
 			unraced: []string{
 				"TestConformanceBehindPgBouncer", "TestConformanceInEveryModeOfTheDriver", "TestConformanceInMemory",
@@ -105,7 +106,7 @@ func allParts() []part {
 		{name: partTimed}, // it has every package with a TestTimed
 		{name: partCurrent, repeats: []string{
 			"./storage/mysql", "./storage/postgres", "./storage/pgxtx", "./transport/rabbitmq",
-			brokersPackage, "./integration/sqlqueue", "./integration/drivers", "./integration/tx", "./integration/cost",
+			brokersPackage, "./integration/sqlqueue", "./integration/drivers", "./integration/tx", costPackage,
 		}},
 	}
 }
@@ -117,7 +118,6 @@ func isUnraced(pkg string) bool {
 		"./integration/tutorial",      // it runs programs that it builds itself
 		"./integration/browser",       // the tests of dashboard and operator use the race detector
 		"./integration/cli",           // so do those of internal/cli
-		"./integration/cost",          // it counts the reads of code that other tests run with the race detector
 		"./integration/upgrade",       // other parts test the same features with the race detector
 	}, pkg)
 }

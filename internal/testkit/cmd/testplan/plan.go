@@ -194,8 +194,9 @@ func (p *planner) addFrameworks(packages []string) {
 	p.add(nil, flags, packages)
 }
 
-// addIntegration gives two packages a command of their own. Torture has leases of 2 s, which expire if another
-// package takes the cores, and a part may have only a share of integration/brokers.
+// addIntegration gives three packages a command of their own. Torture has leases of 2 s, which expire if another
+// package takes the cores, and a part may have only a share of integration/brokers. Beside other packages, MongoDB needs
+// ten times as long to store the backlogs of the cost tests.
 func (p *planner) addIntegration(m machine, packages []string) {
 	if p.req.full {
 		tags, given := m.lookupEnv("GOCAP_TAGS") // if it is set and empty, the tests leave out Pulsar
@@ -204,13 +205,15 @@ func (p *planner) addIntegration(m machine, packages []string) {
 		}
 		p.goTest = append(p.goTest, "-tags="+tags)
 	}
-	var together, last []string
+	var together, cost, last []string
 	for _, pkg := range packages {
 		switch {
 		case pkg == brokersPackage && p.part.brokerTests != "":
 			p.add(nil, p.raced("-run="+p.part.brokerTests), []string{pkg})
 		case pkg == brokersPackage && p.part.name == partBrokers:
 			p.addPackages(p.skip+"|"+pulsarTests+"|"+rocketmqTests, pkg)
+		case pkg == costPackage:
+			cost = []string{pkg}
 		case pkg == torturePackage:
 			last = []string{pkg}
 		default:
@@ -218,6 +221,7 @@ func (p *planner) addIntegration(m machine, packages []string) {
 		}
 	}
 	p.addPackages(p.skip, together...)
+	p.add(nil, []string{"-timeout=40m"}, cost)
 	p.addPackages(p.skip, last...)
 	if p.req.onlyPulsar {
 		p.add(nil, p.raced("-p=1", "-run="+pulsarTestsOfAllPackages), []string{brokersPackage, torturePackage, "./integration/upgrade"})

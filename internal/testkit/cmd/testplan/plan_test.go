@@ -84,7 +84,7 @@ func TestTableNamesOnlyWhatExists(t *testing.T) {
 func TestPlainRunAndBackendsTogetherRunEveryPackageOnce(t *testing.T) {
 	t.Parallel()
 	got := slices.Concat(packagesIn(planOf(t)), packagesIn(planOf(t, "-backends")))
-	want := append(allPackages(t, rootModule), everything(integrationModule))
+	want := allPackages(t, rootModule, integrationModule)
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {

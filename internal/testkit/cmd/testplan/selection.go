@@ -89,7 +89,7 @@ func (c checkout) selectPackages(ctx context.Context, r request, p part) (select
 		s.add(everything(pulsarModule))
 	}
 	var err error
-	if r.full && s.isAll(integrationModule) { // some of them need a command of their own
+	if s.isAll(integrationModule) { // some of them need a command of their own
 		s[integrationModule], err = c.packages(ctx, integrationModule)
 	}
 	return s, err
