@@ -104,12 +104,16 @@ func TestReadThatCannotBePreparedIsInterpolated(t *testing.T) {
 func TestPreparedQueryOfATransactionIsPreparedOnce(t *testing.T) {
 	t.Parallel()
 	s, pool := openPlaces(t, "interpolateParams=false")
-	before := sessionCounter(t, pool, "Com_stmt_prepare")
+	// MySQL prepares a statement again by itself when it learns the type of an argument, and counts that in both.
+	prepared := func() int {
+		return sessionCounter(t, pool, "Com_stmt_prepare") - sessionCounter(t, pool, "Com_stmt_reprepare")
+	}
+	before := prepared()
 	tx, err := s.Begin(t.Context())
 	must(t, err)
 	err = queryThrice(t.Context(), tx.Value().(*gorm.DB).Statement.ConnPool)
 	must(t, errors.Join(err, tx.Rollback()))
-	if n := sessionCounter(t, pool, "Com_stmt_prepare") - before; n != 1 {
+	if n := prepared() - before; n != 1 {
 		t.Errorf("it was prepared %d times", n)
 	}
 }
