@@ -125,3 +125,10 @@ func (m memberWithoutScans) LoadHeads(ctx context.Context, queries []storage.Hea
 	}
 	return nil, nil, nil
 }
+
+// Backlog has a lower limit than Options.MaxOrderedBacklog. A receiver counts up to that limit once in thousands of
+// messages, so its first count would outweigh the few messages of a test.
+func (m memberWithoutScans) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
+	q.Limit = min(q.Limit, 1000)
+	return m.Member.Backlog(ctx, q)
+}
