@@ -58,6 +58,11 @@ func (w *builder) Until(moment string) string {
 	return pgMicros(`(` + moment + ` - ` + pgClock + `)`)
 }
 
+// JoinRow implements dialect.RowJoiner.
+func (w *builder) JoinRow(seq string) string {
+	return ` LEFT JOIN LATERAL (SELECT * FROM ` + w.Table() + ` WHERE seq = ` + seq + ` LIMIT 1) AS r ON true`
+}
+
 func (w *builder) ID() string { return `uuid_send(r.id)` }
 
 func (w *builder) Text(column string) string { return column }
