@@ -1,18 +1,38 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/capbus/gocap/storage"
 )
 
-// haltSample is how many of a subscription's oldest messages are examined for SubscriptionStats.WaitsFor.
+// haltSample is how many heads of a subscription's keys are examined for SubscriptionStats.WaitsFor.
 const haltSample = 20
+
+// subscriptionBacklog is a subscription with the rows that the storage has examined. A search for others would read
+// more the larger its backlog is.
+type subscriptionBacklog struct {
+	*SubscriptionStats
+
+	rows []storage.WaitingRow
+}
+
+// oldestHeads reorders the rows.
+func (s subscriptionBacklog) oldestHeads() (ids []storage.ID) {
+	slices.SortFunc(s.rows, func(a, b storage.WaitingRow) int { return cmp.Compare(a.Seq, b.Seq) })
+	for _, row := range s.rows {
+		if row.Key != "" && len(ids) < haltSample {
+			ids = append(ids, row.ID)
+		}
+	}
+	return ids
+}
 
 // addSiblingHalts sets WaitsFor in the subscriptions of a group that have a backlog. It reads nothing unless one of
 // them is halted. Its cost grows with their number, and not with the square of it.
-func (o *Operator) addSiblingHalts(ctx context.Context, g versionGroup, backlogged []*SubscriptionStats, known *waits) error {
+func (o *Operator) addSiblingHalts(ctx context.Context, g versionGroup, backlogged []subscriptionBacklog, known *waits) error {
 	var halted []string
 	for _, s := range backlogged {
 		if _, isHalted := known.haltOf(s.SubscriptionID); isHalted {
@@ -29,7 +49,7 @@ func (o *Operator) addSiblingHalts(ctx context.Context, g versionGroup, backlogg
 		if len(others) == 0 || !slices.Contains(linked, s.Subscriber) {
 			continue
 		}
-		if err := o.addHaltsOf(ctx, s, g, others, known); err != nil {
+		if err := o.addHaltsOf(ctx, s, others, known); err != nil {
 			return err
 		}
 	}
@@ -37,9 +57,12 @@ func (o *Operator) addSiblingHalts(ctx context.Context, g versionGroup, backlogg
 }
 
 // addHaltsOf reads only the heads of the halted subscriptions. It needs whole lines only for a wait that passes through a third one.
-func (o *Operator) addHaltsOf(ctx context.Context, s *SubscriptionStats, g versionGroup, halted []string, known *waits) error {
-	f := Filter{Box: Received, Version: g.version, Group: g.group, Subscriber: s.Subscriber, States: []State{Scheduled, Retrying}}
-	oldest, err := o.store.List(ctx, f, storage.Page{Limit: haltSample, Oldest: true, Unfinished: true, SkipFinished: true})
+func (o *Operator) addHaltsOf(ctx context.Context, s subscriptionBacklog, halted []string, known *waits) error {
+	f := Filter{Box: Received, IDs: s.oldestHeads(), States: []State{Scheduled, Retrying}}
+	if len(f.IDs) == 0 {
+		return nil
+	}
+	oldest, err := o.store.List(ctx, f, storage.Page{Limit: haltSample, Oldest: true})
 	if err != nil {
 		return err
 	}

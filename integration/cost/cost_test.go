@@ -257,13 +257,16 @@ func readStats(t *testing.T, store harness.Store, b backlog, _ int) (calls int) 
 	s := start(t, withoutScans{Storage: store}, b.siblings, 0)
 	defer harness.Stop(t, s.Bus)
 	for range total {
-		_, err := operatorOf(t, store).WithStatsLimit(1000).Stats(t.Context())
+		op := operatorOf(t, store).WithStatsLimit(1000)
+		stats, err := op.Stats(t.Context())
+		harness.Must(t, err)
+		_, err = op.SubscriptionStats(t.Context(), stats)
 		harness.Must(t, err)
 	}
 	return total
 }
 
-// countAll makes the calls by which the overview and the page of the subscriptions count every row, up to storage.MaxCount.
+// countAll makes the calls by which the overview counts every row, up to storage.MaxCount.
 func countAll(t *testing.T, store harness.Store, b backlog, size int) (rows int) {
 	t.Helper()
 	s := start(t, withoutScans{Storage: store}, b.siblings, 0)
@@ -276,9 +279,7 @@ func countAll(t *testing.T, store harness.Store, b backlog, size int) (rows int)
 	}
 	_, err = op.BlockedKeys(t.Context())
 	harness.Must(t, err)
-	stats, err := op.WithCensus(census).Stats(t.Context())
-	harness.Must(t, err)
-	_, err = op.WithCensus(census).SubscriptionStats(t.Context(), stats)
+	_, err = op.WithCensus(census).Stats(t.Context())
 	harness.Must(t, err)
 	return size
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// rowsPerKey is how many messages KeyHeads expects of each key, in all subscriptions together.
-const rowsPerKey = 8
+// rowsPerKey is how many messages KeyHeads expects of each key, in all subscriptions together. After a long queue, it
+// expects further ones, and reads less before it passes each.
+const rowsPerKey, rowsPerKeyInBacklog = 8, 2
 
 // KeyHeads implements storage.Inspector. The server skips through the index between the pairs that exist. Where long
 // queues use up the limit of that query, their subscription is read by itself.
@@ -40,6 +41,7 @@ func (s *Store) KeyHeads(ctx context.Context, q storage.KeyHeadQuery) ([]storage
 			}
 			docs = slices.DeleteFunc(docs, func(d *message) bool { return d.Subscriber == crowded })
 			heads = append(heads, keyHeads(append(docs, first...))...)
+			limit = rowsPerKeyInBacklog * len(keys)
 			rest = rest[slices.Index(rest, crowded)+1:]
 		}
 		return heads, nil
