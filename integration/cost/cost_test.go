@@ -47,6 +47,7 @@ type measure struct {
 	limited bool
 }
 
+//nolint:paralleltest // the cases of a server share its counters
 func TestReadsDoNotGrowWithTheBacklog(t *testing.T) {
 	t.Parallel()
 	eachServer(t, func(t *testing.T, s server) {

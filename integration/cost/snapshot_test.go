@@ -10,6 +10,8 @@ import (
 )
 
 // While an old snapshot exists, as during a backup, PostgreSQL keeps the finished rows of a key in its index.
+//
+//nolint:paralleltest // its cases share a server and its counters
 func TestKeyInTwoSiblingsReadsFewRowsBesideAnOldSnapshot(t *testing.T) {
 	t.Parallel()
 	const messages = 2000

@@ -93,7 +93,7 @@ func TestSendFailsAfterDeletion(t *testing.T) {
 			harness.Must(t, a.declare("other", "a"))
 			testwait.Eventually(t, "another group's queue takes messages", func() bool { return send(t, tr, "a", "") == nil })
 			if found := tr.Audit(t.Context()); len(found.Losses)+len(found.Risks) > 0 {
-				t.Errorf("reported %q", found)
+				t.Errorf("reported %+v", found)
 			}
 		})
 	}

@@ -319,7 +319,7 @@ func TestSubscriberInAnotherAccount(t *testing.T) {
 				for range 2 {
 					harness.Must(t, send(t, tr, "a", ""))
 					if found := tr.Audit(t.Context()); len(found.Losses)+len(found.Risks) > 0 {
-						t.Errorf("reported %q", found)
+						t.Errorf("reported %+v", found)
 					}
 					v.Unsubscribe("a.fifo", "theirs.fifo")
 					time.Sleep(time.Minute)
