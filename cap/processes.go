@@ -31,5 +31,5 @@ func (b *Bus) meetOtherProcesses(ctx context.Context, e *engines) {
 	for _, renewer := range e.observed.Outbox {
 		e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { e.local.Offer(ctx, renewer, b.log, e.dispatcher.Kick) })
 	}
-	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { b.announcer().Listen(ctx, e.dispatcher.Kick) })
+	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { b.announcer().Listen(ctx, e.dispatcher.Announced) })
 }

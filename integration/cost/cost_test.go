@@ -83,6 +83,7 @@ func TestReadsDoNotGrowWithTheBacklog(t *testing.T) {
 			b.sizes = []int{listingLimit, 4 * listingLimit}
 			compare(t, s(t), b, measure{name: "Health", run: checkHealth})
 		})
+		t.Run("outbox/probes", func(t *testing.T) { compareProbes(t, s(t)) })
 		t.Run("expired/at different times", func(t *testing.T) { compareCollectors(t, s(t), keepExpiries) })
 		t.Run("expired/at one time", func(t *testing.T) { compareCollectors(t, s(t), shareExpiry) })
 	})

@@ -14,6 +14,9 @@ import (
 // TakeOver implements storage.Member. Rows that are requested by id are usually unowned, so it
 // tries to take them without reading them first.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
+	if takeover.OnlyUnowned(m.box, q) {
+		return m.takeUnowned(ctx, q)
+	}
 	d, ok := m.s.d.(dialect.UnownedTaker)
 	if !ok || len(q.IDs) == 0 {
 		return m.findAndTake(ctx, q)

@@ -148,7 +148,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 		return l.records(s), nil
 	}
 	for _, queue := range q.Lanes {
-		if q.Locked && !m.lock(queue, l.now) {
+		if q.Unowned || q.Locked && !m.lock(queue, l.now) {
 			unowned := m.t.queues[queueKey{m.in.Version, queue.Group, queue.Subscriber}][0]
 			if unowned != nil && q.Stale == 0 {
 				l.queue([]*order{unowned}, s.from(queue.After), queue.Limit, take)

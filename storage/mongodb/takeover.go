@@ -17,15 +17,16 @@ const staleKeys = 1000
 
 // TakeOver implements storage.Member. An idle poll only reads.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
-	return call(ctx, m.s, "take over", func(ctx context.Context) ([]*storage.Record, error) {
+	return call(ctx, m.s, "take over", func(ctx context.Context) (taken []*storage.Record, err error) {
 		if len(q.IDs) > 0 {
 			return m.takeByID(ctx, q.IDs)
 		}
 		if err := checkLanes(q); err != nil {
 			return nil, err
 		}
+		onlyUnowned := takeover.OnlyUnowned(m.in.Box, q)
 		var locks takeover.Locks
-		if q.Locked {
+		if q.Locked && !onlyUnowned {
 			held, err := m.hold(ctx, q.Lanes)
 			if q, locks = takeover.Holding(q, held); err != nil || len(q.Lanes) == 0 {
 				return nil, err
@@ -36,7 +37,12 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 			interrupted = &m.interruptedStale
 		}
 		wait := cmp.Or(interrupted.Swap(nil), new(lockWait))
-		taken, err := m.takeByLane(ctx, q, locks, wait)
+		if onlyUnowned {
+			taken, err = m.takeUnowned(ctx, q, wait)
+		} else {
+			taken, err = m.takeByLane(ctx, q, locks, wait)
+		}
+		slices.SortStableFunc(taken, func(a, b *storage.Record) int { return a.Position.DueAt.Compare(b.Position.DueAt) })
 		if err != nil {
 			interrupted.Store(wait)
 		}
@@ -54,6 +60,24 @@ func (m *member) takeByID(ctx context.Context, ids []storage.ID) ([]*storage.Rec
 		return nil, err
 	}
 	return m.take(ctx, r, slices.DeleteFunc(docs, func(d *message) bool { return r.lives(d.Owner) }), exists(), new(lockWait))
+}
+
+// takeUnowned makes one read if the outbox has no due message without an owner.
+func (m *member) takeUnowned(ctx context.Context, q storage.Query, wait *lockWait) ([]*storage.Record, error) {
+	now, err := m.s.now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	const noOwner = 0
+	_, docs, err := m.candidates(ctx, q, []*message{{Queue: queueName(m.in.Version, "", "", noOwner)}}, now)
+	if err != nil || len(docs) == 0 {
+		return nil, err
+	}
+	r, _, err := m.leases(ctx, nil) // it fails if the member's own lease has expired
+	if err != nil {
+		return nil, err
+	}
+	return m.take(ctx, r, docs, bson.M{"$lte": now}, wait)
 }
 
 func (m *member) takeByLane(ctx context.Context, q storage.Query, locks takeover.Locks, wait *lockWait) ([]*storage.Record, error) {
@@ -103,7 +127,6 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query, locks takeover
 		}
 		q = takeover.Remainder(q, found, recs)
 	}
-	slices.SortStableFunc(taken, func(a, b *storage.Record) int { return a.Position.DueAt.Compare(b.Position.DueAt) })
 	return taken, nil
 }
 

@@ -168,6 +168,8 @@ func takeOverMutants() []mutant {
 func takeOverLimitMutants() []mutant {
 	return []mutant{
 		{"take over without limit", "limits/takeover-queue", taking(eachLane(noLimit))},
+		{"unowned rows without limit", "unowned/limits", taking(eachLane(noLimit))},
+		{"unowned rows without size", "unowned/limits", taking(func(q *query) { q.MaxBytes = 0 })},
 		{"take over without cursor", "limits/takeover-after", taking(eachLane(noCursor))},
 		{"take over without size", "limits/takeover-bytes", taking(func(q *query) { q.MaxBytes = 0 })},
 		{"more taken than returned", "limits/takeover-bytes", func(b *broken) {

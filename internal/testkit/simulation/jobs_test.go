@@ -133,6 +133,13 @@ func (w *jobWorld) database(dead *atomic.Bool) storage.Storage {
 			}
 			return errStatement // the reply is lost
 		},
+		TakeOver: func(ctx context.Context, m faultstore.Member, q storage.Query) ([]*storage.Record, error) {
+			recs, err := m.TakeOver(ctx, q)
+			if q.Unowned && len(recs) > 0 && w.fails() {
+				return nil, errStatement // the reply to a probe is lost
+			}
+			return recs, err
+		},
 		Accept: func(ctx context.Context, m faultstore.Member, recs []*storage.Record) ([]*storage.Record, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()

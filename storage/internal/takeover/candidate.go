@@ -28,6 +28,12 @@ func (c Candidate) position() storage.Position {
 	return storage.Position{DueAt: time.UnixMicro(c.Due), Seq: c.Seq}
 }
 
+// OnlyUnowned reports whether a query has Unowned, in the only form in which the engine sets that.
+func OnlyUnowned(b storage.Box, q storage.Query) bool {
+	fromStart := len(q.Lanes) == 1 && q.Lanes[0].After == storage.Position{}
+	return q.Unowned && b == storage.Outbox && fromStart && len(q.IDs) == 0 && q.Stale == 0
+}
+
 // WithinLimits keeps the earliest candidates of each queue, of all owners together, and
 // at most one beyond MaxBytes of all queues together. It reuses found, and returns
 // each row once, in order of position.
