@@ -8,12 +8,6 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// SiblingsOf returns the names of a subscription's siblings, sorted. Their messages wait for its earlier ones with the
-// same publisher and key, also while it is paused.
-func SiblingsOf(instances []Instance, id SubscriptionID) []string {
-	return siblingsIn(instances, id.Group).Of(id.Subscriber)
-}
-
 // PauseEffects is what a pause does beside stopping the handlers.
 type PauseEffects struct {
 	// Delayed has the other subscriptions whose messages can wait for the paused ones with their key, sorted. These are the
