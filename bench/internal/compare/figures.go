@@ -29,7 +29,7 @@ func readmeFigures(o options) []scenario {
 		serviceOnMySQL(o, onOwnPool).sized(1500).only("by hand", "gocap", "gocap, 32 workers"),
 		readmeService(o)[0],
 		oneRow(o)[0],
-		jobs(o)[0], jobs(o)[1], jobs(o)[2],
+		jobs(o)[0], jobs(o)[1], jobStarts(o)[0], jobStarts(o)[1], jobStarts(o)[2],
 		transaction(o)[0].sized(3000).only("by hand, pipelined", "gocap on pgx", "gocap"),
 		batches(o)[0].sized(12_000).only(raw, "gocap", "gocap, shared transaction"),
 		relayRabbit(o)[0].sized(12_000),

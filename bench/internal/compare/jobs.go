@@ -49,7 +49,7 @@ func jobs(o options) []scenario {
 		{"gocap", n, ourJobsOnSQL},
 		{"gocap on pgx", n, ourJobsOnPgx()},
 		{"gocap on pgx, shared transaction", n, ourJobsOnPgx(subscribe.SharedTx(100))},
-	}}}, jobsBesideAPI(o)...)
+	}}}, append(jobsBesideAPI(o), jobStarts(o)...)...)
 }
 
 // jobSource returns a function that makes the jobs 1, 2, 3 and so on. Their JSON has about the size of a body.

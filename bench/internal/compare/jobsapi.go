@@ -3,9 +3,7 @@ package compare
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/riverqueue/river"
@@ -22,16 +20,13 @@ import (
 // apiWorkers is the number of workers beside an API. Each has a pool and a queue of its own, as a process would.
 const apiWorkers = 2
 
-// idlePace is the interval between the jobs of an idle worker. It exceeds the 100 ms that River waits between two fetches.
-const idlePace = 130 * time.Millisecond
-
 // apiSetup says how the API of a variant runs.
 type apiSetup struct {
 	started bool // on a memqueue without subscriptions; otherwise it has no transport
-	silent  bool // it announces nothing, so the workers only poll
+	silent  bool // it announces nothing, so the workers probe for its jobs
 }
 
-// jobsBesideAPI is the work of jobs with an API that only enqueues, and the time from its commit until an idle worker starts the job.
+// jobsBesideAPI is the work of jobs with an API that only enqueues.
 func jobsBesideAPI(options) []scenario {
 	const n = 8000
 	const transport = "in process"
@@ -41,14 +36,7 @@ func jobsBesideAPI(options) []scenario {
 		{stage: "API beside workers", storage: "postgres", transport: transport, workers: publishers, baseline: "river on pgx", variants: []variant{
 			{"river on pgx", n, riverJobsBesideAPI},
 			{"gocap", n, started.jobs},
-			{"gocap, polling", n, silent.jobs},
-		}},
-		{stage: "start of a job", storage: "postgres", transport: transport, workers: 1, most: 1, baseline: "river", variants: []variant{
-			{"river", 50, latentEvery(idlePace, riverLatency(false, false))},
-			{"gocap", 50, latentEvery(idlePace, started.start)},
-			{"gocap, polling", 50, latentEvery(idlePace, silent.start)},
-			{"river, 100 a second", 300, latent(riverLatency(false, false))},
-			{"gocap, 100 a second", 300, latent(started.start)},
+			{"gocap, unannounced", n, silent.jobs},
 		}},
 	}
 }
@@ -118,22 +106,6 @@ func (a apiSetup) jobs(ctx context.Context, s *site) (func(context.Context) (mea
 	next := s.jobSource()
 	enqueue := inSQL(func(ctx context.Context, tx *sql.Tx) error { return api.Publish(ctx, tx, topic, next()) })
 	return s.runJobs(check, enqueue.business(pool, postgresEngine().insertOrder), done), nil
-}
-
-// start is a path to one idle worker.
-func (a apiSetup) start(ctx context.Context, s *site, c *clock) (*sql.DB, func(context.Context, *sql.Tx, []byte) error, func([]byte), error) {
-	if _, err := s.postgres(ctx); err != nil {
-		return nil, nil, nil, err
-	}
-	api, pool, err := a.open(ctx, s, 1, func(store storage.Storage) cap.Options {
-		return busOptions(store, memqueue.New(memqueue.Config{}), subscribe.To(topic, func(_ context.Context, body json.RawMessage) error {
-			c.arrived(body)
-			return nil
-		}))
-	})
-	return pool, func(ctx context.Context, tx *sql.Tx, body []byte) error {
-		return api.Publish(ctx, tx, topic, json.RawMessage(body))
-	}, nil, err
 }
 
 // riverJobsBesideAPI has a client that only inserts, and workers that complete each job in its transaction.

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -106,6 +107,9 @@ func latentEvery(interval time.Duration, p path) setup {
 			defer tick.Stop()
 			for i := range n {
 				<-tick.C
+				if interval > pace { // a fixed interval could stay in step with a worker's polls
+					time.Sleep(rand.N(interval / 5))
+				}
 				body := numbered(s.o.payload, i)
 				tx, err := db.BeginTx(ctx, nil)
 				if err != nil {
