@@ -83,11 +83,10 @@ func startInFleet(o options) []scenario {
 		if err := s.addInstances(ctx, instances, subs...); err != nil {
 			return measure{}, err
 		}
-		m, err := idleCost(ctx, statements, s.scaled(5*time.Second), s.scaled(10*time.Second))
+		m, err := s.idleCost(ctx, statements, s.scaled(12*time.Second), s.scaled(30*time.Second))
 		if err != nil {
 			return measure{}, err
 		}
-		m.figures = map[string]float64{}
 		start := func(name string, subs ...subscribe.Subscription) error {
 			statements, err := s.countStatements() // The new instance gets a pool of its own.
 			if err != nil {

@@ -46,28 +46,55 @@ func idleRun(start func(ctx context.Context, s *site, dsn string) error) setup {
 		if err := start(ctx, s, dsn); err != nil {
 			return nil, err
 		}
-		settle, long := 4*time.Second, 5*time.Second
+		settle, long := 12*time.Second, 30*time.Second
 		if s.o.smoke {
 			settle = 100 * time.Millisecond
 			long = 300 * time.Millisecond
 		}
 		return func(ctx context.Context) (measure, error) {
-			return idleCost(ctx, seen, settle, long)
+			return s.idleCost(ctx, seen, settle, long)
 		}, nil
 	}
 }
 
-// idleCost waits for settle, and then measures statements and CPU time for long.
-func idleCost(ctx context.Context, seen *atomic.Int64, settle, long time.Duration) (measure, error) {
+// idleCost waits for settle, and then measures statements, CPU time and the database's work for long.
+// A session of PostgreSQL may report its work only after ten seconds, so settle should be longer.
+func (s *site) idleCost(ctx context.Context, seen *atomic.Int64, settle, long time.Duration) (measure, error) {
+	admin, err := pgx.Connect(ctx, s.o.postgres)
+	if err != nil {
+		return measure{}, err
+	}
+	defer admin.Close(ctx) //nolint:errcheck // nothing is left to be sent
 	if err := rest(ctx, settle); err != nil {
+		return measure{}, err
+	}
+	before, err := workOfDatabase(ctx, admin)
+	if err != nil {
 		return measure{}, err
 	}
 	n := seen.Load()
 	cpu := processorTime()
 	begun := time.Now()
-	err := rest(ctx, long)
+	if err := rest(ctx, long); err != nil {
+		return measure{}, err
+	}
 	took := time.Since(begun).Seconds()
-	return measure{statements: float64(seen.Load()-n) / took, busy: float64((processorTime() - cpu).Microseconds()) / 1000 / took}, err
+	m := measure{statements: float64(seen.Load()-n) / took, busy: float64((processorTime() - cpu).Microseconds()) / 1000 / took}
+	after, err := workOfDatabase(ctx, admin)
+	m.figures = map[string]float64{
+		"ms/s in the database": (after.milliseconds - before.milliseconds) / took,
+		"buffers/s":            (after.buffers - before.buffers) / took,
+	}
+	return m, err
+}
+
+// databaseWork is how long all sessions have run statements, and how many buffers they have read.
+type databaseWork struct{ milliseconds, buffers float64 }
+
+func workOfDatabase(ctx context.Context, c *pgx.Conn) (w databaseWork, err error) {
+	const totals = `SELECT active_time, (blks_hit + blks_read)::float8 FROM pg_stat_database WHERE datname = current_database()`
+	err = c.QueryRow(ctx, totals).Scan(&w.milliseconds, &w.buffers)
+	return w, err
 }
 
 func rest(ctx context.Context, d time.Duration) error {

@@ -234,7 +234,7 @@ func fleet(o options) []scenario {
 			if err := s.addInstances(ctx, instances, subs...); err != nil {
 				return measure{}, err
 			}
-			idle, err := idleCost(ctx, statements, s.scaled(3*time.Second), s.scaled(5*time.Second))
+			idle, err := s.idleCost(ctx, statements, s.scaled(3*time.Second), s.scaled(5*time.Second))
 			if err != nil {
 				return measure{}, err
 			}
