@@ -85,6 +85,20 @@ func TestASagaIsAborted(t *testing.T) {
 	})
 }
 
+func TestAStepThatTheCallerHasDoneIsMarked(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		const mark, bar = "Done by the caller", `<svg class="succeeded"`
+		call := sagastate.Call{Op: sagastate.Action, Outcome: sagastate.Succeeded}
+		s.wantNone(s.get(s.putSaga(sagastate.Saga{ID: "sent"}, call), bar), mark)
+
+		call.BeforeStart = true
+		target := s.putSaga(sagastate.Saga{ID: "done"}, call)
+		s.wantNone(s.get(target, "badge succeeded", mark), bar)
+		s.get(target+"&lang=zh", "由调用方在 Saga 启动前完成")
+	})
+}
+
 func TestOnlyAHaltedCallIsSafeToDoByHand(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {

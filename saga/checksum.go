@@ -31,6 +31,9 @@ func (d Definition[D]) stepsText() string {
 		if s.AlwaysCompensate {
 			text = append(text, " always"...)
 		}
+		if s.doneBeforeStart() { // Await has no topic either
+			text = append(text, " before"...)
+		}
 	}
 	return string(text)
 }

@@ -16,6 +16,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata/sagastore"
@@ -50,7 +51,10 @@ type Definition[D any] struct {
 
 // Step is one participant's part of a saga.
 type Step[D any] struct {
-	Name   string
+	Name string
+	// Action does the step's work. The first steps may leave it out, and have only a Compensate.
+	// Such a step stands for what the caller has done in the transaction of Start, such as creating
+	// an order, and counts as succeeded from the start. A step with an Action must follow.
 	Action Command[D]
 	// Compensate undoes the action after a later refusal, or after its own timeout. Its
 	// handler must use the same database as the action's. Without it, a timeout asks the
@@ -130,6 +134,9 @@ func applying[D, R any](keep func(*D, R)) func(*D, []byte) error {
 
 func (c Command[D]) isSet() bool { return c.topic != "" || c.payload != nil || c.awaits }
 
+// doneBeforeStart reports whether the step's work is that of the caller of Start.
+func (s Step[D]) doneBeforeStart() bool { return !s.Action.isSet() }
+
 const defaultTimeout = 5 * time.Minute
 
 func (d Definition[D]) attentionAfter() time.Duration { return cmp.Or(d.AttentionAfter, time.Hour) }
@@ -139,7 +146,22 @@ func (d Definition[D]) version() string { return fmt.Sprint("v", cmp.Or(d.Versio
 
 func (d Definition[D]) replyTopic() string { return sagastate.ReplyTopic(d.Name, d.version()) }
 
-var validName = regexp.MustCompile(`^[\w-]{1,100}$`)
+const maxName = 100
+
+var (
+	validName = regexp.MustCompile(fmt.Sprintf(`^[\w-]{1,%d}$`, maxName))
+	namePart  = regexp.MustCompile(`[\w-]+`)
+)
+
+// nameProblem describes a name that is not valid, and suggests a similar one if there is any.
+func nameProblem(name string) string {
+	problem := fmt.Sprintf(`Name must have 1 to %d letters, digits, "-" or "_"`, maxName)
+	similar := strings.Join(namePart.FindAllString(name, -1), "-")
+	if similar == "" {
+		return problem
+	}
+	return fmt.Sprintf("%s, such as %.*q", problem, maxName, similar)
+}
 
 // Validate reports every problem of the definition. Starting its bus or a saga calls it.
 func (d Definition[D]) Validate() error { return errors.Join(d.validateSteps(), d.validateTypes()) }
@@ -179,8 +201,12 @@ func (d Definition[D]) validateSteps() error {
 	checkDuration := func(what string, v time.Duration) {
 		check(v == 0 || v >= time.Millisecond && v <= 10*365*24*time.Hour, what+" must be between a millisecond and ten years, such as 30*time.Second")
 	}
-	const badName = `Name must have 1 to 100 letters, digits, "-" or "_"`
-	check(validName.MatchString(d.Name), badName)
+	checkName := func(name string) {
+		if !validName.MatchString(name) {
+			errs = append(errs, fmt.Errorf("%s: %s", at, nameProblem(name)))
+		}
+	}
+	checkName(d.Name)
 	check(d.Version >= 0, "Version is negative")
 	check(len(d.Steps) > 0, "there are no Steps")
 	checkDuration("AttentionAfter", d.AttentionAfter)
@@ -191,12 +217,12 @@ func (d Definition[D]) validateSteps() error {
 		checkErr("FinishedTopic", transport.CheckTopic(d.FinishedTopic))
 	}
 	names := map[string]bool{}
+	firstAction := slices.IndexFunc(d.Steps, func(s Step[D]) bool { return s.Action.isSet() })
 	for i, s := range d.Steps {
 		at = fmt.Sprintf("saga %s: step %d (%s)", d.Name, i+1, s.Name)
-		check(validName.MatchString(s.Name), badName)
+		checkName(s.Name)
 		check(!names[s.Name], "another step has this Name")
 		names[s.Name] = true
-		check(s.Action.isSet(), "Action is required")
 		for _, c := range []Command[D]{s.Action, s.Compensate, s.Confirm} {
 			if c.isSet() && !c.awaits {
 				checkErr("topic", transport.CheckTopic(c.topic))
@@ -204,11 +230,17 @@ func (d Definition[D]) validateSteps() error {
 			}
 		}
 		check(s.Compensate.apply == nil && s.Confirm.apply == nil, "only an Action has a result or a signal; use saga.Send")
+		if s.doneBeforeStart() {
+			check(s.Compensate.isSet() && i < firstAction, "Action is required; only the first steps may have just a Compensate, and a step with an Action must follow them")
+			hasOptions := s.Confirm.isSet() || s.Timeout != 0 || s.AlwaysCompensate || s.WithPrevious || s.PointOfNoReturn
+			check(!hasOptions, "a step without an Action can have only Name and Compensate; to confirm its work, add a last step with an Action")
+			continue
+		}
 		check(!s.Action.awaits || s.Timeout != 0, "Await needs a Timeout")
 		check(!s.AlwaysCompensate || s.Compensate.isSet() && !s.Action.awaits, "AlwaysCompensate needs a Compensate, and an Action other than Await")
 		checkDuration("Timeout", s.Timeout)
 		check(cmp.Or(s.Timeout, defaultTimeout) <= d.retention()/2, "Retention must be at least twice the Timeout")
-		check(i > 0 || !s.WithPrevious, "the first step cannot have WithPrevious")
+		check(i > firstAction || !s.WithPrevious, "the first step with an Action cannot have WithPrevious")
 		check(i == 0 || !s.WithPrevious || !s.PointOfNoReturn && !d.Steps[i-1].PointOfNoReturn, "the point of no return cannot run in parallel")
 		check(!d.forwardOnly(i) || !s.Compensate.isSet() && !s.PointOfNoReturn, "a step after the point of no return cannot have Compensate or PointOfNoReturn")
 	}

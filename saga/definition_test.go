@@ -53,6 +53,29 @@ func TestInvalidDefinitionFailsAtStart(t *testing.T) {
 	})
 }
 
+func TestInvalidNameGetsASuggestion(t *testing.T) {
+	t.Parallel()
+	for name, similar := range map[string]string{
+		"cosec.CreateOrder":      "cosec-CreateOrder",
+		" create / order_2.":     "create-order_2",
+		strings.Repeat("a", 101): strings.Repeat("a", 100),
+	} {
+		def := definition{Name: name, Steps: []step{undoable("a")}}
+		def.Steps[0].Name = name
+		if err := def.Validate(); err == nil || strings.Count(err.Error(), `such as "`+similar+`"`) != 2 {
+			t.Errorf("%q: want %q for the saga and its step, got %v", name, similar, err)
+		}
+		def.Name = similar
+		def.Steps[0].Name = similar
+		if err := def.Validate(); err != nil {
+			t.Errorf("the suggestion is refused: %v", err)
+		}
+	}
+	if err := (definition{Name: "...", Steps: abc().Steps}).Validate(); err == nil || strings.Contains(err.Error(), "such as") {
+		t.Errorf("a name without a usable character: %v", err)
+	}
+}
+
 func TestChangedDefinitionLeavesRunningSagasAlone(t *testing.T) {
 	t.Parallel()
 	inWorld(t, abc(), func(w *world) {

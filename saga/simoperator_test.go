@@ -144,6 +144,11 @@ func (s *simulation) start() {
 	if s.chance(35) {
 		a.refusedBy = len(s.shape) - 1 - s.random.IntN(2)
 	}
+	for i := range s.shape {
+		if s.kind(i) == 'd' {
+			a.books[i].done = 1
+		}
+	}
 	padding := ""
 	if s.chance(5) {
 		padding = strings.Repeat("x", 3<<10)

@@ -83,7 +83,7 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d seeds: %v; seeds with violations: %v", seeds, seen, violations)
 	for _, what := range []string{
 		"completed", "compensated", "retry", "by hand", "resolved after a run", "resolved after expiry", "conflict", "abort", "signal",
-		"added field", "new version", "marker expired", "failure after a retry", "retry after the retention", "truncated",
+		"added field", "new version", "marker expired", "failure after a retry", "retry after the retention", "truncated", "caller's step undone",
 	} {
 		if seeds >= 300 && seen[what] == 0 {
 			t.Errorf("no seed has reached %q", what)
@@ -247,6 +247,9 @@ func (s *simulation) checkEnds() {
 		}
 		s.seen[string(a.ends[0])]++
 		for i := range s.shape {
+			if s.kind(i) == 'd' && a.ends[0] == Compensated {
+				s.seen["caller's step undone"]++
+			}
 			if got := a.books[i]; !s.balanced(i, got, a.ends[0]) {
 				s.violation("money is not conserved", "saga %s is %s, and step %d has %+v", a.id, a.ends[0], i, got)
 			}

@@ -12,7 +12,9 @@ import (
 	"github.com/capbus/gocap/internal/metadata/sagastore"
 	"github.com/capbus/gocap/internal/testkit/testwait"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/subscribe"
 )
 
 func TestSagaTableIsCreatedOnDemand(t *testing.T) {
@@ -30,6 +32,20 @@ func TestSagaTableIsCreatedOnDemand(t *testing.T) {
 			t.Error("the table was not created")
 		}
 	})
+}
+
+func TestSagaShowsAStepThatTheCallerHasDone(t *testing.T) {
+	t.Parallel()
+	queue := newQueue()
+	s := startService(t, "sqlite", queue)
+	def := saga.Definition[string]{Name: "checkout", Steps: []saga.Step[string]{
+		{Name: "order", Compensate: saga.Send("reject", func(id string) string { return id })},
+		{Name: "approval", Action: saga.Await[string, bool](nil), Timeout: time.Hour},
+	}}
+	bus := harness.StartBus(t, s.store, queue, harness.WithSubscriptions(def.Coordinator(subscribe.Group("third"))))
+	_, err := def.Start(t.Context(), bus, cap.NoTx, "first", "first")
+	harness.Must(t, err)
+	s.run(0, "saga show checkout first").has("order action succeeded before the saga", "approval action running")
 }
 
 func TestSagasAreRetriedAndResolved(t *testing.T) {

@@ -110,6 +110,10 @@ func (a *app) showSaga(ctx context.Context, db database, args []string) error {
 			steps.add(step.Name, "", "not started", "", "", "")
 		}
 		for _, c := range step.Calls {
+			if c.BeforeStart {
+				steps.add(step.Name, string(c.Op), c.State(), "before the saga", "", "")
+				continue
+			}
 			took := cmp.Or(c.EndedAt, time.Now()).Sub(c.StartedAt).Round(time.Millisecond)
 			steps.add(step.Name, string(c.Op), c.State(), formatTime(c.StartedAt), took.String(), c.Error)
 		}

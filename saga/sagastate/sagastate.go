@@ -142,6 +142,9 @@ type Call struct {
 	// Ran means that the participant has succeeded, but the saga could not use its reply.
 	// Read it with HasRun.
 	Ran bool `json:"ran,omitempty"`
+	// BeforeStart marks the action of a step that has only a compensation. The saga's caller has done
+	// its work, and no command was sent. It is only for display, because an operator of 0.14.0 drops it.
+	BeforeStart bool `json:"before_start,omitempty"`
 }
 
 // UnusableResult begins the Error of a call whose result cannot be stored in the data.
