@@ -3,6 +3,8 @@ package cap
 import (
 	"context"
 	"sync/atomic"
+
+	"github.com/capbus/gocap/internal/bridge/hidden"
 )
 
 var defaultBus atomic.Pointer[defaultState]
@@ -12,13 +14,23 @@ var defaultBus atomic.Pointer[defaultState]
 type defaultState struct {
 	bus     *Bus
 	stopped bool
+	chosen  bool // by SetDefault
+}
+
+// ambiguous reports whether only the order of the calls of New has preferred the bus to another that runs.
+// A message would then go to an outbox that its publisher may not have meant.
+func (s *defaultState) ambiguous() bool {
+	registry := s.bus.opts.Registry
+	return !s.chosen && hidden.Of(registry).Shared(registry)
 }
 
 // Default returns the bus that package functions use outside a handler, or nil. New
 // sets it if there is none and Options.Registry is nil. After that bus's Stop, Default returns nil,
 // but the package functions still write to its outbox until New or SetDefault replaces it.
+//
+// While several buses without an Options.Registry run, there is no default bus unless SetDefault has chosen one.
 func Default() *Bus {
-	if s := defaultBus.Load(); s != nil && !s.stopped {
+	if s := defaultBus.Load(); s != nil && !s.stopped && !s.ambiguous() {
 		return s.bus
 	}
 	return nil
@@ -30,27 +42,34 @@ func SetDefault(b *Bus) {
 		defaultBus.Store(nil)
 		return
 	}
-	defaultBus.Store(&defaultState{bus: b})
+	defaultBus.Store(&defaultState{bus: b, chosen: true})
 }
 
 // offer makes the bus the default one, where that is its place.
 func (b *Bus) offer() {
 	for b.byDefault {
-		if s := defaultBus.Load(); s != nil && !s.stopped || defaultBus.CompareAndSwap(s, &defaultState{bus: b}) {
+		s := defaultBus.Load()
+		if s != nil && !s.stopped {
+			return
+		}
+		chosenBeforeStop := s != nil && s.bus == b && s.chosen
+		if defaultBus.CompareAndSwap(s, &defaultState{bus: b, chosen: chosenBeforeStop}) {
 			return
 		}
 	}
 }
 
 // withdraw undoes offer.
-func (b *Bus) withdraw() { b.replaceDefault(nil) }
+func (b *Bus) withdraw() {
+	if s := defaultBus.Load(); s != nil && s.bus == b {
+		defaultBus.CompareAndSwap(s, nil)
+	}
+}
 
 // retire is called when the bus has stopped.
-func (b *Bus) retire() { b.replaceDefault(&defaultState{bus: b, stopped: true}) }
-
-func (b *Bus) replaceDefault(next *defaultState) {
+func (b *Bus) retire() {
 	if s := defaultBus.Load(); s != nil && s.bus == b {
-		defaultBus.CompareAndSwap(s, next)
+		defaultBus.CompareAndSwap(s, &defaultState{bus: b, stopped: true, chosen: s.chosen})
 	}
 }
 
@@ -71,8 +90,24 @@ func busFrom(ctx context.Context) (*Bus, error) {
 	if b, ok := ctx.Value(busKey{}).(*Bus); ok {
 		return b, nil
 	}
-	if s := defaultBus.Load(); s != nil {
+	switch s := defaultBus.Load(); {
+	case s == nil:
+		return nil, ErrNoBus
+	case s.ambiguous():
+		return nil, severalBusesError{}
+	default:
 		return s.bus, nil
 	}
-	return nil, ErrNoBus
+}
+
+// anyBusFrom is busFrom for a caller that writes nothing, and only needs a storage that recognizes
+// a transaction. It returns nil if there is no bus.
+func anyBusFrom(ctx context.Context) *Bus {
+	if b, ok := ctx.Value(busKey{}).(*Bus); ok {
+		return b
+	}
+	if s := defaultBus.Load(); s != nil {
+		return s.bus
+	}
+	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 // Errors that callers can tell apart with errors.Is.
 var (
-	// ErrNoBus means that there is neither a bus in the context nor a default bus.
+	// ErrNoBus means that there is neither a bus in the context nor a [Default] bus.
 	ErrNoBus = errors.New("no bus: with fx, add fx.Invoke(func(*cap.Bus) {}) and publish after the start; otherwise call the method of a *cap.Bus, make one with cap.New (it becomes the default when none is set), or set one with cap.SetDefault")
 	// ErrNoTx means that the transaction is nil and the context carries none.
 	ErrNoTx = storage.ErrNoTx
@@ -32,3 +32,12 @@ type (
 	// TxTypeError reports that a value cannot be used as a transaction.
 	TxTypeError = storage.TxTypeError
 )
+
+// severalBusesError is ErrNoBus with the remedy for a program that runs several buses.
+type severalBusesError struct{}
+
+func (severalBusesError) Error() string {
+	return "no default bus: several buses without an Options.Registry are running; call the method of a *cap.Bus, or choose one with cap.SetDefault"
+}
+
+func (severalBusesError) Is(target error) bool { return target == ErrNoBus }

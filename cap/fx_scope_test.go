@@ -84,7 +84,12 @@ func TestTwoBusesOnOneRegistry(t *testing.T) {
 	one := func(name string) fx.Option {
 		return fx.Module(name, fx.Provide(fx.Annotate(testrig.NewStore, fx.As(new(storage.Storage))), cap.Module, fx.Private), noHandlers())
 	}
-	app := fx.New(fx.NopLogger, fx.Provide(func() transport.Transport { return testrig.NewQueue() }, quietLogger), options(), one("a"), one("b"))
+	reg := &subscribe.Registry{}
+	if err := reg.Add(subscribe.To("order.placed", testrig.NewJournal().Handler)); err != nil {
+		t.Fatal(err)
+	}
+	opts := fx.Supply(cap.Options{DefaultGroupName: "billing", Registry: reg})
+	app := fx.New(fx.NopLogger, fx.Provide(func() transport.Transport { return testrig.NewQueue() }, quietLogger), opts, one("a"), one("b"))
 	err := app.Start(t.Context())
 	if err == nil || !strings.Contains(err.Error(), subscribe.ErrRegistryInUse.Error()) {
 		t.Errorf("Start: %v, want ErrRegistryInUse", err)

@@ -15,16 +15,20 @@ type libraryAccessField = hidden.Field[libraryAccess] //nolint:unused // hidden.
 
 var _ hidden.Owner[libraryAccess] = (*Registry)(nil)
 
-// Use returns the subscriptions of r, and locks it until release is called. It returns ErrRegistryInUse if r is locked.
+// Use returns the subscriptions of r, and locks it until release is called. It returns ErrRegistryInUse
+// if r is locked and has subscriptions.
 func (libraryAccess) Use(r *Registry) (subs []Subscription, release func(), err error) {
 	return r.use()
 }
+
+// Shared reports whether several buses serve r.
+func (libraryAccess) Shared(r *Registry) bool { return r.users.Load() > 1 }
 
 // Available returns the subscriptions that Use would return now. There are none while a bus serves r.
 func (libraryAccess) Available(r *Registry) []Subscription {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.inUse {
+	if r.users.Load() > 0 {
 		return nil
 	}
 	return slices.Clone(r.subs)

@@ -98,12 +98,36 @@ func TestAddTakesAllOrNone(t *testing.T) {
 	if err := reg.Add(subscribe.To("a", nothing)); !errors.Is(err, subscribe.ErrRegistryInUse) {
 		t.Errorf("Add while in use: %v, want ErrRegistryInUse", err)
 	}
-	if _, _, err := hidden.Of(reg).Use(reg); !errors.Is(err, subscribe.ErrRegistryInUse) {
-		t.Errorf("Use while in use: %v, want ErrRegistryInUse", err)
-	}
 	release()
 	if err := reg.Add(subscribe.To("a", nothing)); err != nil {
 		t.Errorf("Add after the release: %v", err)
+	}
+}
+
+func TestOnlyAnEmptyRegistryIsShared(t *testing.T) {
+	t.Parallel()
+	reg := &subscribe.Registry{}
+	use := func() (release func()) {
+		t.Helper()
+		_, release, err := hidden.Of(reg).Use(reg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return release
+	}
+	releaseFirst, releaseSecond := use(), use()
+	releaseFirst()
+	releaseFirst() // a repeated release must not count for the other user
+	if err := reg.Add(subscribe.To("a", nothing)); !errors.Is(err, subscribe.ErrRegistryInUse) {
+		t.Errorf("Add while one user is left: %v, want ErrRegistryInUse", err)
+	}
+	releaseSecond()
+	if err := reg.Add(subscribe.To("a", nothing)); err != nil {
+		t.Fatalf("Add after both releases: %v", err)
+	}
+	use()
+	if _, _, err := hidden.Of(reg).Use(reg); !errors.Is(err, subscribe.ErrRegistryInUse) {
+		t.Errorf("a second Use with a subscription: %v, want ErrRegistryInUse", err)
 	}
 }
 
