@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/testkit/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
 )
 
 // Features implements service.Features.
@@ -23,9 +24,21 @@ type Features struct{ *format13.Features }
 // New returns the features for one instance.
 func New() *Features { return &Features{format13.New()} }
 
+// Subscriptions implements service.Features.
+func (f *Features) Subscriptions(c service.Config, db service.Database) map[string][]subscribe.Subscription {
+	groups := f.Features.Subscriptions(c, db)
+	groups["orders"] = []subscribe.Subscription{orderSaga().Coordinator(subscribe.Group("coordinator"))}
+	groups["order participants"] = orderParticipants(c, db)
+	return groups
+}
+
 // Execute implements service.Features.
 func (f *Features) Execute(ctx context.Context, bus *cap.Bus, c service.Command, reply *service.Reply) error {
 	switch c.Op {
+	case "start order":
+		return startOrders(ctx, bus, c.Events)
+	case "abort order", "retry order":
+		return operateOrders(ctx, bus, c)
 	case "replay": // the reply is the number of replayed messages
 		done, err := replay(ctx, bus.Options().Storage)
 		if err == nil {
