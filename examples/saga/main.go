@@ -63,7 +63,11 @@ func services(out *log.Logger) map[string][]subscribe.Subscription {
 		return nil
 	}
 	return map[string][]subscribe.Subscription{
-		"order": {checkout().Coordinator()},
+		"order": {
+			checkout().Coordinator(),
+			saga.Participant("order.approve", printer("  order: approved %s")),
+			saga.Participant("order.reject", printer("  order: rejected %s")),
+		},
 		"stock": {
 			saga.ParticipantWithResult("stock.reserve", reserve),
 			saga.Participant("stock.release", printer("  stock: released for %s")),
@@ -101,7 +105,7 @@ func run(ctx context.Context, w io.Writer) (err error) {
 		order := Order{ID: fmt.Sprint("order-", i+1), Card: card}
 		out.Printf("%s, %s card", order.ID, card)
 		err := bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
-			_, err := checkout().Start(ctx, bus, tx, order.ID, order) // beside the service's own writes
+			_, err := checkout().Start(ctx, bus, tx, order.ID, order) // in the transaction that creates the order
 			return err
 		})
 		if err != nil {

@@ -15,10 +15,12 @@ func TestSuccessRefusalAndTimeout(t *testing.T) {
   stock: reserved for order-1
   payment: charged
   stock: shipped from warehouse north
+  order: approved order-1
   => completed
 order-2, expired card
   stock: reserved for order-2
   stock: released for order-2
+  order: rejected order-2
   => compensated
      step payment refused: card declined
 order-3, flaky card
@@ -26,6 +28,7 @@ order-3, flaky card
   payment: charged
   payment: refunded order-3
   stock: released for order-3
+  order: rejected order-3
   => compensated
      step payment timed out: no reply within 2s
 `
