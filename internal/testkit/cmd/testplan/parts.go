@@ -125,7 +125,7 @@ func isUnraced(pkg string) bool {
 // backendPackages matches the packages of the root module that a plain ./test.sh leaves to -backends.
 var backendPackages = regexp.MustCompile(`^./(cmd|cap/capotel|idempotency/redistracker` +
 	`|internal/(cli|remoting|sqltx/driver/mysqlpool|testkit/(archtest|cmd|simulation))` +
-	`|examples/(brokers|cqrs|hello|idempotent|jobs|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)` +
+	`|examples/(brokers|cqrs|hello|idempotent|jobs|modules|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)` +
 	`|storage/(mongodb|mysql|pgxstore|pgxtx|sqlite|storagetest)|transport/(kafka|nats|redis|rocketmq|sqs|sqlqueue/mysqlqueue))(/|$)|^./codec$`)
 
 func partNames() (names []string) {
