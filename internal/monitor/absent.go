@@ -3,35 +3,13 @@ package monitor
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 
 	"github.com/capbus/gocap/internal/metadata"
-	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/internal/metadata/overdue"
-	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )
-
-// noteAbsent remembers the defined subscriptions that no instance has.
-func (r *Reporter) noteAbsent(groups groupdef.Groups, peers []operator.Instance) {
-	running := map[operator.SubscriptionID]bool{}
-	for _, in := range append(slices.Clip(peers), r.self) {
-		for _, s := range in.Subscriptions {
-			running[s.ID()] = true
-		}
-	}
-	var absent []storage.SubscriptionName
-	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		for _, s := range groups[name].Subscriptions {
-			if id := (operator.SubscriptionID{Group: name, Subscriber: s.Name}); !running[id] {
-				absent = append(absent, storage.SubscriptionName(id))
-			}
-		}
-	}
-	r.e.Consumer.Rollout().SetAbsent(absent)
-}
 
 // withoutOtherRoles returns the backlogs of the inbox without the subscriptions that this instance lacks. It cannot
 // handle their messages, so it must not become unhealthy while their own instances are away.
@@ -40,13 +18,14 @@ func (m *Monitor) withoutOtherRoles(ctx context.Context, all []storage.Waiting) 
 	if e == nil {
 		return all
 	}
+	program := e.reporter.deployer.Program()
 	var lacking []overdue.Subscription
 	for _, w := range all {
-		if w.Overdue < min(metadata.SyncInterval, m.Options.StallTimeout) || len(e.reporter.program[w.Group]) == 0 {
+		if w.Overdue < min(metadata.SyncInterval, m.Options.StallTimeout) || len(program[w.Group]) == 0 {
 			continue
 		}
 		for _, s := range e.Consumer.Definitions().Latest().Of(w.Group).Subscriptions {
-			if e.reporter.program.Subscription(w.Group, s.Name) == nil {
+			if program.Subscription(w.Group, s.Name) == nil {
 				lacking = append(lacking, overdue.Subscription{Group: w.Group, Subscriber: s.Name})
 			}
 		}

@@ -2,5 +2,5 @@
 // operators and with other instances.
 //
 // Health, warnings and reports belong in this group. It may import the root package, operator, processor,
-// the contracts, and the groups from consumer downwards in docs/internals/architecture.md.
+// the contracts, and the groups from deploy downwards in docs/internals/architecture.md.
 package monitor

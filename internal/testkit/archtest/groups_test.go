@@ -16,6 +16,7 @@ func groups() []row {
 	return []row{
 		{pkg: "internal/cli/*", ours: []string{"*"}, mods: []string{"*"}},
 		{pkg: "internal/monitor/*", ours: []string{".", "operator", "processor", "storage", "transport"}},
+		{pkg: "internal/deploy/*", ours: []string{"operator", "storage", "transport"}},
 		{
 			pkg: "internal/consumer/*", ours: append([]string{"storage", "transport"}, codecs...),
 			testOurs: []string{"subscribe", "processor", "storage/memstore", "transport/memqueue", inboxRig},

@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"context"
@@ -10,105 +10,98 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/internal/util/backoff"
 	"github.com/capbus/gocap/operator"
 )
 
-// PrepareRollout adds the subscriptions to the definitions of their groups, and returns once every receiver obeys
+// Prepare adds the subscriptions to the definitions of their groups, and returns once every receiver obeys
 // those. It runs before a queue is declared, and before the leases are taken, which nothing would renew while it waits.
-func (m *Monitor) PrepareRollout(ctx context.Context, r *Reporter) error {
-	if err := r.checkDeleting(ctx); err != nil || len(r.program) == 0 {
+func (d *Deployer) Prepare(ctx context.Context) error {
+	if err := d.checkDeleting(ctx); err != nil || len(d.program) == 0 {
 		return err
 	}
-	stored, err := r.checkProgram(ctx)
+	stored, err := d.checkProgram(ctx)
 	if err != nil {
 		return err
 	}
 	// The report comes first, so that nobody takes a topic or a subscription away that this instance is about to add.
-	if err := r.announce(ctx); err != nil {
+	if err := d.storeFirstReport(ctx); err != nil {
 		return err
 	}
 	unconfirmed := map[string]int64{}
-	for _, group := range slices.Sorted(maps.Keys(r.program)) {
-		g, err := r.define(ctx, group, stored)
+	for _, group := range slices.Sorted(maps.Keys(d.program)) {
+		g, err := d.define(ctx, group, stored)
 		if err != nil {
 			return err
 		}
-		r.logWaitingHandlers(ctx, g)
+		d.logWaitingHandlers(ctx, g)
 		if g.Obeyed < g.Revision {
 			unconfirmed[group] = g.Revision
 		}
 	}
-	if err := r.awaitReceivers(ctx, unconfirmed); err != nil {
+	if err := d.awaitReceivers(ctx, unconfirmed); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	// Another role of the program that finds this instance must also find its groups. Run repeats a failed write.
-	_ = r.topology.Flush(ctx, nil)
-	if _, err := r.e.Consumer.Definitions().Read(ctx); err != nil {
+	// Another role of the program that finds this instance must also find its groups. The reporter repeats a failed write.
+	_ = d.cfg.Topology.Flush(ctx, nil)
+	if _, err := d.cfg.Consumer.Definitions().Read(ctx); err != nil {
 		return fmt.Errorf("storage: read the definitions of the groups: %w", err)
 	}
 	return nil
 }
 
 // checkDeleting finds the one missing privilege on the metadata table that no other step of Start would show.
-func (r *Reporter) checkDeleting(ctx context.Context) error {
+func (d *Deployer) checkDeleting(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	if err := r.instances.Delete(ctx, r.self.ID); err != nil {
+	if err := d.cfg.Reports.Delete(ctx, d.cfg.Self.ID); err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
 	return nil
 }
 
-// announce stores the first report.
-func (r *Reporter) announce(ctx context.Context) error {
+func (d *Deployer) storeFirstReport(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	r.announced = true
-	self := r.self
+	d.reported = true
+	self := d.cfg.Self
 	self.ReportedAt = time.Now()
-	if err := r.instances.Put(ctx, self.ID, self, 2*describeInterval); err != nil {
+	if err := d.cfg.Reports.Put(ctx, self.ID, self, 2*metadata.DescribeInterval); err != nil {
 		return fmt.Errorf("storage: report the instance: %w", err)
 	}
 	return nil
 }
 
-// Withdraw deletes the report of a bus whose Start has failed. After an error, that expires.
-func (r *Reporter) Withdraw(ctx context.Context) {
-	if r.announced || !r.self.ReportedAt.IsZero() {
-		_ = r.instances.Delete(ctx, r.self.ID)
-	}
-}
-
 // define merges the program's subscriptions into the definition of a group.
-func (r *Reporter) define(ctx context.Context, group string, s *startState) (*groupdef.Group, error) {
+func (d *Deployer) define(ctx context.Context, group string, s *startState) (*groupdef.Group, error) {
 	for {
 		bounded, cancel := context.WithTimeout(ctx, replyTimeout)
-		g, err := groupdef.Update(bounded, r.store, r.self.Version, group, func(g *groupdef.Group) error {
-			if err := r.checkUnbinding(bounded, g); err != nil {
+		g, err := groupdef.Update(bounded, d.cfg.Storage, d.cfg.Self.Version, group, func(g *groupdef.Group) error {
+			if err := d.checkUnbinding(bounded, g); err != nil {
 				return err
 			}
-			older, err := r.withOlderRows(bounded, g)
+			older, err := d.withOlderRows(bounded, g)
 			if err == nil {
-				err = r.completeAndCheck(bounded, g, s)
+				err = d.completeAndCheck(bounded, g, s)
 			}
 			if err == nil {
-				err = r.claim(bounded, g, s.peers)
+				err = d.claim(bounded, g, s.peers)
 			}
 			if err != nil {
 				return err
 			}
-			for _, own := range r.program[group] {
+			for _, own := range d.program[group] {
 				g.Adopt(own)
 				for _, h := range older[own.Name] {
 					g.Await(g.Home(h).Name, h.Name)
 				}
 			}
-			g.Narrow(r.runningIn(group, s.peers), func(*groupdef.Subscription, groupdef.Handler) bool { return false })
-			g.Starter = r.self.ID
+			g.Narrow(d.runningIn(group, s.peers), func(*groupdef.Subscription, groupdef.Handler) bool { return false })
+			g.Starter = d.cfg.Self.ID
 			return nil
 		})
 		cancel()
@@ -122,26 +115,26 @@ func (r *Reporter) define(ctx context.Context, group string, s *startState) (*gr
 }
 
 // awaitReceivers returns when the running instances obey the given revisions of groups, and records that.
-func (r *Reporter) awaitReceivers(ctx context.Context, revisions map[string]int64) error {
+func (d *Deployer) awaitReceivers(ctx context.Context, revisions map[string]int64) error {
 	if len(revisions) == 0 {
 		return nil
 	}
 	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	peers, err := r.readPeers(bounded) // an instance that reports later reads the new definitions
+	peers, err := d.readPeers(bounded) // an instance that reports later reads the new definitions
 	if err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
 	var wait time.Duration
 	for group := range revisions {
 		for _, in := range peers {
-			if in.Serves(group) || r.e.Local != nil { // with an in-process queue, each sender stores rows
+			if in.Serves(group) || d.cfg.InProcess { // with an in-process queue, each sender stores rows
 				wait = groupdef.MaxAge
 			}
 		}
 	}
 	if wait > 0 {
-		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for running instances to learn of changed subscriptions", slog.Duration("wait", wait))
+		d.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for running instances to learn of changed subscriptions", slog.Duration("wait", wait))
 		if !backoff.Sleep(ctx, wait) {
 			return fmt.Errorf("wait %s for running instances to learn of changed subscriptions: %w; give Start more time", wait, ctx.Err())
 		}
@@ -149,7 +142,7 @@ func (r *Reporter) awaitReceivers(ctx context.Context, revisions map[string]int6
 	bounded, cancel = context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	for group, revision := range revisions {
-		_, _ = groupdef.Update(bounded, r.store, r.self.Version, group, func(g *groupdef.Group) error { // after an error, the next Start waits too
+		_, _ = groupdef.Update(bounded, d.cfg.Storage, d.cfg.Self.Version, group, func(g *groupdef.Group) error { // after an error, the next Start waits too
 			g.Obeyed = max(g.Obeyed, revision)
 			return nil
 		})

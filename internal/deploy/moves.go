@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"context"
@@ -15,11 +15,11 @@ import (
 
 // claim adds this instance's subscriptions to a definition, with the handlers that no instance runs in another.
 // It leaves a handler in a paused subscription, because the pause would not apply to its messages elsewhere.
-func (r *Reporter) claim(ctx context.Context, g *groupdef.Group, peers []operator.Instance) error {
+func (d *Deployer) claim(ctx context.Context, g *groupdef.Group, peers []operator.Instance) error {
 	g.KeepOneHome()
-	staying := r.runningIn(g.Name, peers)
-	if len(r.handlersElsewhere(g)) > 0 {
-		pauses, err := metadata.Open[operator.SubscriptionPause](r.store, metadata.SubscriptionPauses).All(ctx)
+	staying := d.runningIn(g.Name, peers)
+	if len(d.handlersElsewhere(g)) > 0 {
+		pauses, err := metadata.Open[operator.SubscriptionPause](d.cfg.Storage, metadata.SubscriptionPauses).All(ctx)
 		if err != nil {
 			return fmt.Errorf("read the pauses of subscriptions: %w", err)
 		}
@@ -29,15 +29,15 @@ func (r *Reporter) claim(ctx context.Context, g *groupdef.Group, peers []operato
 			}
 		}
 	}
-	for _, own := range r.program[g.Name] {
+	for _, own := range d.program[g.Name] {
 		g.Claim(own, staying)
 	}
 	return nil
 }
 
 // handlersElsewhere returns this instance's handlers that a definition has in another subscription.
-func (r *Reporter) handlersElsewhere(g *groupdef.Group) (names []string) {
-	for _, own := range r.program[g.Name] {
+func (d *Deployer) handlersElsewhere(g *groupdef.Group) (names []string) {
+	for _, own := range d.program[g.Name] {
 		for _, h := range own.Handlers {
 			if g.IsElsewhere(own.Name, h) {
 				names = append(names, h.Name)
@@ -49,17 +49,17 @@ func (r *Reporter) handlersElsewhere(g *groupdef.Group) (names []string) {
 
 // withOlderRows returns the handlers that a definition has yet to get, and that have rows under a subscriber which it
 // may not know, by subscription. Such rows are older than the definition, or imported.
-func (r *Reporter) withOlderRows(ctx context.Context, g *groupdef.Group) (map[string][]groupdef.Handler, error) {
+func (d *Deployer) withOlderRows(ctx context.Context, g *groupdef.Group) (map[string][]groupdef.Handler, error) {
 	var subscribers []string
 	found := map[string][]groupdef.Handler{}
-	for _, own := range r.program[g.Name] {
+	for _, own := range d.program[g.Name] {
 		for _, h := range own.Handlers {
 			if g.Home(h) != nil {
 				continue
 			}
 			if subscribers == nil {
 				var err error
-				if subscribers, err = r.subscribersInAllVersions(ctx, g.Name); err != nil {
+				if subscribers, err = d.subscribersInAllVersions(ctx, g.Name); err != nil {
 					return nil, err
 				}
 			}
@@ -73,10 +73,10 @@ func (r *Reporter) withOlderRows(ctx context.Context, g *groupdef.Group) (map[st
 }
 
 // subscribersInAllVersions never returns nil without an error.
-func (r *Reporter) subscribersInAllVersions(ctx context.Context, group string) ([]string, error) {
+func (d *Deployer) subscribersInAllVersions(ctx context.Context, group string) ([]string, error) {
 	all := []string{}
-	for _, version := range append([]string{r.self.Version}, r.self.AlsoVersions...) {
-		names, err := r.store.Subscribers(ctx, version, group)
+	for _, version := range append([]string{d.cfg.Self.Version}, d.cfg.Self.AlsoVersions...) {
+		names, err := d.cfg.Storage.Subscribers(ctx, version, group)
 		if err != nil {
 			return nil, fmt.Errorf("storage: list the subscribers of group %s: %w", group, err)
 		}
@@ -86,9 +86,9 @@ func (r *Reporter) subscribersInAllVersions(ctx context.Context, group string) (
 }
 
 // logWaitingHandlers explains why a new instance does not run some of its handlers yet.
-func (r *Reporter) logWaitingHandlers(ctx context.Context, g *groupdef.Group) {
-	if names := r.handlersElsewhere(g); len(names) > 0 {
-		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "handlers join or leave an order, and run here once their former subscription has neither an instance nor a pause",
+func (d *Deployer) logWaitingHandlers(ctx context.Context, g *groupdef.Group) {
+	if names := d.handlersElsewhere(g); len(names) > 0 {
+		d.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "handlers join or leave an order, and run here once their former subscription has neither an instance nor a pause",
 			slog.String("group", g.Name), slog.Any("handlers", names))
 	}
 }

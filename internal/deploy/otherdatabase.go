@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"context"
@@ -24,15 +24,15 @@ const (
 
 // checkOtherDatabase refuses a group that these tables have never had, if its queue has consumers. Those use other
 // tables, so each message would reach only one of the two. A group without any order may have tables for each instance.
-func (r *Reporter) checkOtherDatabase(ctx context.Context, s *startState) error {
-	counter, ok := transport.As[transport.ConsumerCounter](r.monitor.Options.Transport)
+func (d *Deployer) checkOtherDatabase(ctx context.Context, s *startState) error {
+	counter, ok := transport.As[transport.ConsumerCounter](d.cfg.Transport)
 	if !ok {
 		return nil
 	}
-	groups := r.e.Consumer.Groups()
-	for i, src := range r.e.Consumer.Sources() {
+	groups := d.cfg.Consumer.Groups()
+	for i, src := range d.cfg.Consumer.Sources() {
 		keepsOrder := src.Ordered || src.MayOrder
-		if !keepsOrder || s.hasHad(r.self.Version, groups[i]) {
+		if !keepsOrder || s.hasHad(d.cfg.Self.Version, groups[i]) {
 			continue
 		}
 		n, err := countConsumers(ctx, counter, src)
@@ -40,7 +40,7 @@ func (r *Reporter) checkOtherDatabase(ctx context.Context, s *startState) error 
 			return nil //nolint:nilerr // a bus starts while the broker is down
 		}
 		if n > 0 {
-			if err := r.awaitOwnQueue(ctx, counter, groups[i], src); err != nil {
+			if err := d.awaitOwnQueue(ctx, counter, groups[i], src); err != nil {
 				return err
 			}
 		}
@@ -66,18 +66,18 @@ func countConsumers(ctx context.Context, counter transport.ConsumerCounter, src 
 }
 
 // awaitOwnQueue succeeds once the consumers of a queue have gone, or have turned out to use these tables.
-func (r *Reporter) awaitOwnQueue(ctx context.Context, counter transport.ConsumerCounter, group string, src transport.Source) error {
+func (d *Deployer) awaitOwnQueue(ctx context.Context, counter transport.ConsumerCounter, group string, src transport.Source) error {
 	// An instance defines its group before it receives, so one that has started at the same time is found here.
-	if defined, err := r.isDefined(ctx, group); defined || err != nil {
+	if defined, err := d.isDefined(ctx, group); defined || err != nil {
 		return err
 	}
-	r.log.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for the consumers of another database to leave the group's queue",
+	d.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for the consumers of another database to leave the group's queue",
 		slog.String("queue", src.Group), slog.Duration("wait", consumerLinger))
 	for began := time.Now(); time.Since(began) < consumerLinger && backoff.Sleep(ctx, recountInterval); {
 		if n, err := countConsumers(ctx, counter, src); n == 0 && err == nil {
 			return nil
 		}
-		if defined, _ := r.isDefined(ctx, group); defined { // after an error, the refusal stands
+		if defined, _ := d.isDefined(ctx, group); defined { // after an error, the refusal stands
 			return nil
 		}
 	}
@@ -86,12 +86,12 @@ func (r *Reporter) awaitOwnQueue(ctx context.Context, counter transport.Consumer
 		"if each instance is meant to have its own database, add subscribe.Unordered (docs/rabbitmq.md#one-database-for-each-group)", src.Group, group)
 }
 
-func (r *Reporter) isDefined(ctx context.Context, group string) (bool, error) {
+func (d *Deployer) isDefined(ctx context.Context, group string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	groups, err := groupdef.All(ctx, r.store)
+	groups, err := groupdef.All(ctx, d.cfg.Storage)
 	if err != nil {
 		return false, fmt.Errorf("storage: %w", err)
 	}
-	return (&startState{groups: groups}).find(r.self.Version, group) != nil, nil
+	return (&startState{groups: groups}).find(d.cfg.Self.Version, group) != nil, nil
 }

@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/metadata"
@@ -18,14 +19,17 @@ import (
 // removes the bindings. It claims that in the definition, and a Start with that group waits for it. A late
 // Unbind could otherwise remove a binding that this Start declares.
 
+// releaseTimeout bounds the write that ends such a claim, which is also made during a Stop.
+const releaseTimeout = 5 * time.Second
+
 var errUnbinding = errors.New("another instance is removing the bindings of the group")
 
 // checkUnbinding returns errUnbinding while a running instance may remove a binding of a group.
-func (r *Reporter) checkUnbinding(ctx context.Context, g *groupdef.Group) error {
+func (d *Deployer) checkUnbinding(ctx context.Context, g *groupdef.Group) error {
 	if g.Unbinder == "" {
 		return nil
 	}
-	peers, err := r.readPeers(ctx)
+	peers, err := d.readPeers(ctx)
 	if err == nil && hasInstance(peers, g.Unbinder) {
 		return errUnbinding
 	}
@@ -37,13 +41,13 @@ func hasInstance(instances []operator.Instance, id string) bool {
 }
 
 // unbindUnneeded serves this instance's groups, and those that have no subscription left.
-func (r *Reporter) unbindUnneeded(ctx context.Context, groups groupdef.Groups, peers []operator.Instance) error {
+func (d *Deployer) unbindUnneeded(ctx context.Context, groups groupdef.Groups, peers []operator.Instance) error {
 	for name, g := range groups {
-		concerned := r.self.Serves(name) || len(g.Subscriptions) == 0
+		concerned := d.cfg.Self.Serves(name) || len(g.Subscriptions) == 0
 		if len(g.Unneeded) == 0 || !concerned || hasInstance(peers, g.Unbinder) {
 			continue
 		}
-		if err := r.unbind(ctx, name, g.Unbinder); err != nil {
+		if err := d.unbind(ctx, name, g.Unbinder); err != nil {
 			return fmt.Errorf("remove bindings of group %s: %w", name, err)
 		}
 	}
@@ -51,25 +55,25 @@ func (r *Reporter) unbindUnneeded(ctx context.Context, groups groupdef.Groups, p
 }
 
 // unbind takes the claim from its former holder, who is this instance or no longer runs.
-func (r *Reporter) unbind(ctx context.Context, group, formerHolder string) error {
-	claimed, err := groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
+func (d *Deployer) unbind(ctx context.Context, group, formerHolder string) error {
+	claimed, err := groupdef.Update(ctx, d.cfg.Storage, d.cfg.Self.Version, group, func(g *groupdef.Group) error {
 		switch {
 		case g.Unbinder != formerHolder:
 		case len(g.Subscriptions) > 0:
-			return r.keepBindings(ctx, g)
+			return d.keepBindings(ctx, g)
 		default:
-			g.Unbinder = r.self.ID
+			g.Unbinder = d.cfg.Self.ID
 		}
 		return nil
 	})
-	if err != nil || claimed.Unbinder != r.self.ID {
+	if err != nil || claimed.Unbinder != d.cfg.Self.ID {
 		return err
 	}
-	outage := r.unbindInBroker(ctx, group, claimed.Unneeded)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
+	outage := d.unbindInBroker(ctx, group, claimed.Unneeded)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	_, err = groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
-		if g.Unbinder == r.self.ID {
+	_, err = groupdef.Update(ctx, d.cfg.Storage, d.cfg.Self.Version, group, func(g *groupdef.Group) error {
+		if g.Unbinder == d.cfg.Self.ID {
 			g.Unbinder = ""
 		}
 		if outage == nil {
@@ -82,25 +86,25 @@ func (r *Reporter) unbind(ctx context.Context, group, formerHolder string) error
 
 // keepBindings has the receivers drop the unneeded topics of a group that lives on. It has some if 0.13.0 has removed
 // a subscription, or if one has returned before the group was unbound.
-func (r *Reporter) keepBindings(ctx context.Context, g *groupdef.Group) error {
+func (d *Deployer) keepBindings(ctx context.Context, g *groupdef.Group) error {
 	removed := slices.DeleteFunc(slices.Clone(g.Former), func(f groupdef.Former) bool { return !slices.Contains(g.Unneeded, f.Topic) })
 	g.Unneeded = nil
 	g.Unbinder = ""
-	return groupdef.MarkRemoved(ctx, r.store, g, removed)
+	return groupdef.MarkRemoved(ctx, d.cfg.Storage, g, removed)
 }
 
 // unbindInBroker returns only an error after which another attempt can succeed. It logs any other.
-func (r *Reporter) unbindInBroker(ctx context.Context, group string, topics []string) error {
-	if len(topics) == 0 || r.e.Local != nil { // an in-process queue ends with its process
+func (d *Deployer) unbindInBroker(ctx context.Context, group string, topics []string) error {
+	if len(topics) == 0 || d.cfg.InProcess { // an in-process queue ends with its process
 		return nil
 	}
-	source := consumer.QueueName(group, r.self.Version)
-	queue, err := metadata.FindGroupQueue(ctx, r.store, source)
+	source := consumer.QueueName(group, d.cfg.Self.Version)
+	queue, err := metadata.FindGroupQueue(ctx, d.cfg.Storage, source)
 	if err != nil || queue != nil && !queue.Unbinds { // the removal has said that it keeps filling
 		return err
 	}
 	err = errors.ErrUnsupported
-	if unbinder, ok := transport.As[transport.Unbinder](r.monitor.Options.Transport); ok {
+	if unbinder, ok := transport.As[transport.Unbinder](d.cfg.Transport); ok {
 		err = unbinder.Unbind(ctx, source, topics...)
 	}
 	attrs := []slog.Attr{slog.String("group", group), slog.Any("topics", topics)}
@@ -109,11 +113,11 @@ func (r *Reporter) unbindInBroker(ctx context.Context, group string, topics []st
 	}
 	switch {
 	case err == nil:
-		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "bindings of a removed group removed", attrs...)
+		d.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "bindings of a removed group removed", attrs...)
 	case errors.Is(err, transport.ErrUnavailable) || ctx.Err() != nil:
 		return err
 	default:
-		r.log.Log.LogAttrs(ctx, slog.LevelWarn, "the queue of a removed group keeps filling unless you have deleted it; see docs/deploying.md#removing-a-subscription",
+		d.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the queue of a removed group keeps filling unless you have deleted it; see docs/deploying.md#removing-a-subscription",
 			append(attrs, slog.Any("err", err))...)
 	}
 	return nil

@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 // in data from before format 13, which has no definitions.
 
 // inherit gives a new definition the subscriptions that the group has had in this version and in AlsoVersions.
-func (r *Reporter) inherit(g *groupdef.Group, s *startState) {
+func (d *Deployer) inherit(g *groupdef.Group, s *startState) {
 	add := func(old groupdef.Subscription) {
 		if g.Subscription(old.Name) == nil {
 			g.Add(old)
 		}
 	}
-	for _, version := range append([]string{r.self.Version}, r.self.AlsoVersions...) {
+	for _, version := range append([]string{d.cfg.Self.Version}, d.cfg.Self.AlsoVersions...) {
 		if earlier := s.find(version, g.Name); earlier != nil {
 			for _, old := range earlier.Subscriptions {
 				add(old)
@@ -52,14 +52,14 @@ func subscriptionsOf(known metadata.KnownGroup) []groupdef.Subscription {
 }
 
 // addOwnWithRows adds those of the program's subscriptions that are older than the definition, as their rows show.
-func (r *Reporter) addOwnWithRows(ctx context.Context, g *groupdef.Group) error {
+func (d *Deployer) addOwnWithRows(ctx context.Context, g *groupdef.Group) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	names, err := r.store.Subscribers(ctx, g.Version, g.Name)
+	names, err := d.cfg.Storage.Subscribers(ctx, g.Version, g.Name)
 	if err != nil {
 		return fmt.Errorf("storage: list the subscribers of group %s: %w", g.Name, err)
 	}
-	for _, own := range r.program[g.Name] {
+	for _, own := range d.program[g.Name] {
 		if slices.Contains(names, own.Name) && !g.Knows(own.Name) {
 			g.Add(own)
 		}

@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 
 // readPeers returns the other instances that receive from the queues of this version, newest first. It also
 // tells the consumer which versions succeed this one, and which of its groups have other instances.
-func (r *Reporter) readPeers(ctx context.Context) ([]operator.Instance, error) {
-	instances, err := r.instances.All(ctx)
+func (d *Deployer) readPeers(ctx context.Context) ([]operator.Instance, error) {
+	instances, err := d.cfg.Reports.All(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the running instances: %w", err)
 	}
-	r.e.Consumer.Rollout().SetSuccessors(successorsOf(r.self.Version, instances))
-	instances = slices.DeleteFunc(instances, func(in operator.Instance) bool { return in.ID == r.self.ID || in.Version != r.self.Version })
+	d.cfg.Consumer.Rollout().SetSuccessors(successorsOf(d.cfg.Self.Version, instances))
+	instances = slices.DeleteFunc(instances, func(in operator.Instance) bool { return in.ID == d.cfg.Self.ID || in.Version != d.cfg.Self.Version })
 	slices.SortStableFunc(instances, func(a, b operator.Instance) int { return b.StartedAt.Compare(a.StartedAt) })
 	served := map[string]bool{}
 	for _, in := range instances {
@@ -27,7 +27,7 @@ func (r *Reporter) readPeers(ctx context.Context) ([]operator.Instance, error) {
 			served[s.Group] = true
 		}
 	}
-	r.e.Consumer.Rollout().SetServedElsewhere(served)
+	d.cfg.Consumer.Rollout().SetServedElsewhere(served)
 	return instances, nil
 }
 
@@ -84,10 +84,10 @@ func ownProgram(self operator.Instance, routes []consumer.Route) groupdef.Progra
 }
 
 // runningIn returns a group's subscriptions in this instance and in the peers whose subscriptions differ from its own.
-func (r *Reporter) runningIn(group string, peers []operator.Instance) []groupdef.Subscription {
-	running := slices.Clone(r.program[group])
+func (d *Deployer) runningIn(group string, peers []operator.Instance) []groupdef.Subscription {
+	running := slices.Clone(d.program[group])
 	for _, in := range peers {
-		if in.Serves(group) && !slices.Equal(in.Subscriptions, r.self.Subscriptions) {
+		if in.Serves(group) && !slices.Equal(in.Subscriptions, d.cfg.Self.Subscriptions) {
 			running = append(running, programOf(in)[group]...)
 		}
 	}
@@ -96,14 +96,14 @@ func (r *Reporter) runningIn(group string, peers []operator.Instance) []groupdef
 
 // RunningWithout implements schedule.Scheduler.RunningWithout. An instance belongs to this service if it has the
 // same program, default group and topic prefix. After an error, none is known.
-func (r *Reporter) RunningWithout(ctx context.Context) map[string]time.Time {
+func (d *Deployer) RunningWithout(ctx context.Context) map[string]time.Time {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	peers, _ := r.readPeers(ctx)
+	peers, _ := d.readPeers(ctx)
 	since := map[string]time.Time{}
 	for _, in := range peers { // the oldest comes last
-		own := in.DefaultGroup != "" && in.DefaultGroup == r.self.DefaultGroup && in.Program == r.self.Program && in.TopicPrefix == r.self.TopicPrefix
-		for _, name := range r.self.Schedules {
+		own := in.DefaultGroup != "" && in.DefaultGroup == d.cfg.Self.DefaultGroup && in.Program == d.cfg.Self.Program && in.TopicPrefix == d.cfg.Self.TopicPrefix
+		for _, name := range d.cfg.Self.Schedules {
 			if own && !slices.Contains(in.Schedules, name) {
 				since[name] = in.StartedAt
 			}

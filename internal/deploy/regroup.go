@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"fmt"
@@ -17,29 +17,29 @@ const derivedGroupPrefix = "cap.queue."
 // checkGroups finds subscriptions that this program has or recently had in another group, even under another
 // DefaultGroupName. It refuses one that is new to its present group, whose definition is among drafts. Otherwise
 // the change has already happened, and it warns while both groups run.
-func (r *Reporter) checkGroups(drafts groupdef.Groups, s *startState) error {
-	known := slices.DeleteFunc(slices.Clone(s.known), func(g metadata.KnownGroup) bool { return g.Version != r.self.Version })
-	history := groupHistory{self: r.self, known: known, instances: slices.Concat(s.peers, lastInstances(known))}
-	for _, rt := range r.e.Consumer.Routes() {
+func (d *Deployer) checkGroups(drafts groupdef.Groups, s *startState) error {
+	known := slices.DeleteFunc(slices.Clone(s.known), func(g metadata.KnownGroup) bool { return g.Version != d.cfg.Self.Version })
+	history := groupHistory{self: d.cfg.Self, known: known, instances: slices.Concat(s.peers, lastInstances(known))}
+	for _, rt := range d.cfg.Consumer.Routes() {
 		isNew := !drafts[rt.Group].Knows(rt.Name) && history.isNewInGroup(rt)
-		if name := history.abandonedDefault(r.monitor.Options.GroupNamePrefix, rt); isNew && name != "" {
+		if name := history.abandonedDefault(d.cfg.GroupNamePrefix, rt); isNew && name != "" {
 			return fmt.Errorf("subscription %s is in group %s, but a default group on these tables has had its topic, so messages would be handled twice "+
 				"or left behind; set DefaultGroupName to %q, or upgrade the other program first if that is its group", rt.Name, rt.Group, name)
 		}
 		for i, other := range history.instances {
 			former := history.formerGroup(other, rt)
-			if former == "" || r.mayShareName(rt, former, s) {
+			if former == "" || d.mayShareName(rt, former, s) {
 				continue
 			}
 			err := groupdef.MoveError(rt.Name, rt.Group, former)
-			if isNew && s.find(r.self.Version, former) != nil { // only a defined subscription can be removed
+			if isNew && s.find(d.cfg.Self.Version, former) != nil { // only a defined subscription can be removed
 				return fmt.Errorf("%w; %s", err, groupdef.RemovalAdvice(former, rt.Name))
 			}
 			if isNew {
 				return err
 			}
 			if running := i < len(s.peers); running {
-				r.monitor.Advice.Warn(err.Error())
+				d.cfg.Advice.Warn(err.Error())
 			}
 		}
 	}
@@ -47,15 +47,15 @@ func (r *Reporter) checkGroups(drafts groupdef.Groups, s *startState) error {
 }
 
 // mayShareName reports whether the subscription of that name in another group is unrelated, or has been removed.
-func (r *Reporter) mayShareName(rt consumer.Route, otherGroup string, s *startState) bool {
+func (d *Deployer) mayShareName(rt consumer.Route, otherGroup string, s *startState) bool {
 	var other groupdef.Subscription
-	if g := s.find(r.self.Version, otherGroup); g != nil && g.Knows(rt.Name) {
+	if g := s.find(d.cfg.Self.Version, otherGroup); g != nil && g.Knows(rt.Name) {
 		if g.Subscription(rt.Name) == nil {
 			return true
 		}
 		other = *g.Subscription(rt.Name)
 	}
-	return groupdef.AreUnrelated(rt.Group, *r.program.Subscription(rt.Group, rt.Name), otherGroup, other)
+	return groupdef.AreUnrelated(rt.Group, *d.program.Subscription(rt.Group, rt.Name), otherGroup, other)
 }
 
 // groupHistory is what a starting instance knows of the groups that use its tables.

@@ -1,4 +1,4 @@
-package monitor
+package deploy
 
 import (
 	"cmp"
@@ -29,62 +29,62 @@ func (s *startState) find(version, name string) *groupdef.Group {
 
 // checkProgram refuses renamed, merged, split and moved subscriptions, and the groups of other tables.
 // It writes nothing, so that a refused program leaves no trace.
-func (r *Reporter) checkProgram(ctx context.Context) (*startState, error) {
+func (d *Deployer) checkProgram(ctx context.Context) (*startState, error) {
 	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	s := new(startState)
 	var err error
-	if s.peers, err = r.readPeers(bounded); err == nil {
-		s.known, err = metadata.Open[metadata.KnownGroup](r.store, metadata.KnownGroups).All(bounded)
+	if s.peers, err = d.readPeers(bounded); err == nil {
+		s.known, err = metadata.Open[metadata.KnownGroup](d.cfg.Storage, metadata.KnownGroups).All(bounded)
 	}
 	if err == nil {
-		s.groups, err = groupdef.All(bounded, r.store)
+		s.groups, err = groupdef.All(bounded, d.cfg.Storage)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("storage: %w", err)
 	}
 	drafts := groupdef.Groups{}
-	for _, group := range slices.Sorted(maps.Keys(r.program)) {
-		drafts[group] = cmp.Or(s.find(r.self.Version, group), &groupdef.Group{Version: r.self.Version, Name: group}).Clone()
-		if err := r.completeAndCheck(ctx, drafts[group], s); err != nil {
+	for _, group := range slices.Sorted(maps.Keys(d.program)) {
+		drafts[group] = cmp.Or(s.find(d.cfg.Self.Version, group), &groupdef.Group{Version: d.cfg.Self.Version, Name: group}).Clone()
+		if err := d.completeAndCheck(ctx, drafts[group], s); err != nil {
 			return nil, err
 		}
 	}
-	if err := r.checkGroups(drafts, s); err != nil {
+	if err := d.checkGroups(drafts, s); err != nil {
 		return nil, err
 	}
-	if err := r.checkOtherDatabase(ctx, s); err != nil {
+	if err := d.checkOtherDatabase(ctx, s); err != nil {
 		return nil, err
 	}
-	if o, ok := r.monitor.Options.Transport.(orderObserver); ok && extendsOrder(r.e.Consumer.Routes(), s.peers) {
+	if o, ok := d.cfg.Transport.(orderObserver); ok && extendsOrder(d.cfg.Consumer.Routes(), s.peers) {
 		o.OrderExtended()
 	}
 	return s, nil
 }
 
 // completeAndCheck adds to a definition what is known from elsewhere, and then compares it with the program.
-func (r *Reporter) completeAndCheck(ctx context.Context, g *groupdef.Group, s *startState) error {
+func (d *Deployer) completeAndCheck(ctx context.Context, g *groupdef.Group, s *startState) error {
 	if g.Revision == 0 {
-		r.inherit(g, s)
+		d.inherit(g, s)
 	}
-	if r.checkDefinition(g, s) == nil {
+	if d.checkDefinition(g, s) == nil {
 		return nil
 	}
-	if err := r.addOwnWithRows(ctx, g); err != nil {
+	if err := d.addOwnWithRows(ctx, g); err != nil {
 		return err
 	}
-	return r.checkDefinition(g, s)
+	return d.checkDefinition(g, s)
 }
 
-func (r *Reporter) checkDefinition(g *groupdef.Group, s *startState) error {
+func (d *Deployer) checkDefinition(g *groupdef.Group, s *startState) error {
 	for _, other := range s.groups {
-		served := other.Version == r.self.Version || slices.Contains(r.self.AlsoVersions, other.Version)
+		served := other.Version == d.cfg.Self.Version || slices.Contains(d.cfg.Self.AlsoVersions, other.Version)
 		if !served || other.Name == g.Name {
 			continue
 		}
-		if err := g.CheckMove(r.program, other); err != nil {
+		if err := g.CheckMove(d.program, other); err != nil {
 			return err
 		}
 	}
-	return g.CheckNames(r.program)
+	return g.CheckNames(d.program)
 }

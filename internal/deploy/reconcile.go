@@ -1,8 +1,9 @@
-package monitor
+package deploy
 
 import (
 	"context"
 	"errors"
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/metadata/groupdef"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 	keyCheckInterval = time.Minute
 )
 
-// reconciling is the state that reconcile keeps between its calls.
+// reconciling is the state that Reconcile keeps between its calls.
 type reconciling struct {
 	unsteady  int             // see patientSyncs
 	missed    map[topicOf]int // the syncs in a row in which no instance has had a topic
@@ -33,40 +35,60 @@ type topicOf struct {
 	topic        string
 }
 
-// keyCheck is the last look at the keys of a subscription that has MixedKeys.
+// keyCheck is the last check of the keys of a subscription that has MixedKeys.
 type keyCheck struct {
 	at      time.Time
 	cleanIn int64 // the revision of the definition if all keys were of its kind, and otherwise 0
 }
 
-// reconcile keeps the topics in the definitions of this instance's groups equal to those of the running instances.
-func (r *Reporter) reconcile(ctx context.Context) error {
-	if len(r.program) == 0 {
+// Reconcile keeps the topics in the definitions of this instance's groups equal to those of the running instances.
+// It is called every metadata.SyncInterval.
+func (d *Deployer) Reconcile(ctx context.Context) error {
+	if len(d.program) == 0 {
 		return nil
 	}
-	groups, err := r.e.Consumer.Definitions().Read(ctx)
+	groups, err := d.cfg.Consumer.Definitions().Read(ctx)
 	var peers []operator.Instance
 	if err == nil {
-		peers, err = r.readPeers(ctx)
+		peers, err = d.readPeers(ctx)
 	}
 	if err != nil {
-		r.reconciling.unsteady = patientSyncs
+		d.reconciling.unsteady = patientSyncs
 		return err
 	}
-	r.reconciling.unsteady = max(0, r.reconciling.unsteady-1)
-	r.noteAbsent(groups, peers)
+	d.reconciling.unsteady = max(0, d.reconciling.unsteady-1)
+	d.noteAbsent(groups, peers)
 	missed := map[topicOf]int{}
 	var errs []error
-	for name := range r.program {
-		running := r.runningIn(name, peers)
-		r.countMissed(groups.Of(name), running, missed)
-		errs = append(errs, r.followInstances(ctx, name, groups.Of(name), peers, missed), r.endMixedKeys(ctx, groups.Of(name), running))
+	for name := range d.program {
+		running := d.runningIn(name, peers)
+		d.countMissed(groups.Of(name), running, missed)
+		errs = append(errs, d.followInstances(ctx, name, groups.Of(name), peers, missed), d.endMixedKeys(ctx, groups.Of(name), running))
 	}
-	r.reconciling.missed = missed
-	return errors.Join(append(errs, r.unbindUnneeded(ctx, groups, peers))...)
+	d.reconciling.missed = missed
+	return errors.Join(append(errs, d.unbindUnneeded(ctx, groups, peers))...)
 }
 
-func (r *Reporter) countMissed(g *groupdef.Group, running []groupdef.Subscription, missed map[topicOf]int) {
+// noteAbsent remembers the defined subscriptions that no instance has.
+func (d *Deployer) noteAbsent(groups groupdef.Groups, peers []operator.Instance) {
+	running := map[operator.SubscriptionID]bool{}
+	for _, in := range append(slices.Clip(peers), d.cfg.Self) {
+		for _, s := range in.Subscriptions {
+			running[s.ID()] = true
+		}
+	}
+	var absent []storage.SubscriptionName
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		for _, s := range groups[name].Subscriptions {
+			if id := (operator.SubscriptionID{Group: name, Subscriber: s.Name}); !running[id] {
+				absent = append(absent, storage.SubscriptionName(id))
+			}
+		}
+	}
+	d.cfg.Consumer.Rollout().SetAbsent(absent)
+}
+
+func (d *Deployer) countMissed(g *groupdef.Group, running []groupdef.Subscription, missed map[topicOf]int) {
 	for _, s := range g.Subscriptions {
 		for _, topic := range s.Topics() {
 			runs := func(other groupdef.Subscription) bool {
@@ -74,30 +96,30 @@ func (r *Reporter) countMissed(g *groupdef.Group, running []groupdef.Subscriptio
 			}
 			key := topicOf{operator.SubscriptionID{Group: g.Name, Subscriber: s.Name}, topic}
 			if !slices.ContainsFunc(running, runs) {
-				missed[key] = r.reconciling.missed[key] + 1
+				missed[key] = d.reconciling.missed[key] + 1
 			}
 		}
 	}
 }
 
 // followInstances writes only if the definition has to change.
-func (r *Reporter) followInstances(ctx context.Context, group string, stored *groupdef.Group, peers []operator.Instance, missed map[topicOf]int) error {
+func (d *Deployer) followInstances(ctx context.Context, group string, stored *groupdef.Group, peers []operator.Instance, missed map[topicOf]int) error {
 	isGone := func(s *groupdef.Subscription, h groupdef.Handler) bool {
 		syncs := missed[topicOf{operator.SubscriptionID{Group: group, Subscriber: s.Name}, h.Topic}]
 		inOrder := s.SharesOrder() || s.Order == groupdef.Sequential
 		return syncs > patientSyncs || syncs > 0 && !inOrder
 	}
 	follow := func(g *groupdef.Group, peers []operator.Instance) error {
-		if r.reconciling.unsteady == 0 {
-			if err := r.claim(ctx, g, peers); err != nil {
+		if d.reconciling.unsteady == 0 {
+			if err := d.claim(ctx, g, peers); err != nil {
 				return err
 			}
 		}
-		for _, own := range r.program[group] { // others take them away while this instance cannot report
+		for _, own := range d.program[group] { // others take them away while this instance cannot report
 			g.Add(own)
 		}
-		if r.reconciling.unsteady == 0 {
-			g.Narrow(r.runningIn(group, peers), isGone)
+		if d.reconciling.unsteady == 0 {
+			g.Narrow(d.runningIn(group, peers), isGone)
 		}
 		return nil
 	}
@@ -105,29 +127,29 @@ func (r *Reporter) followInstances(ctx context.Context, group string, stored *gr
 	if err := follow(draft, peers); err != nil || reflect.DeepEqual(draft, stored) {
 		return err
 	}
-	_, err := groupdef.Update(ctx, r.store, r.self.Version, group, func(g *groupdef.Group) error {
-		peers, err := r.readPeers(ctx)
+	_, err := groupdef.Update(ctx, d.cfg.Storage, d.cfg.Self.Version, group, func(g *groupdef.Group) error {
+		peers, err := d.readPeers(ctx)
 		if err == nil {
 			err = follow(g, peers)
 		}
 		return err
 	})
-	r.e.Consumer.Rollout().Wake()
+	d.cfg.Consumer.Rollout().Wake()
 	return err
 }
 
 // endMixedKeys clears MixedKeys once all instances agree on a subscription, and two checks have found no key of another kind.
-func (r *Reporter) endMixedKeys(ctx context.Context, g *groupdef.Group, running []groupdef.Subscription) error {
+func (d *Deployer) endMixedKeys(ctx context.Context, g *groupdef.Group, running []groupdef.Subscription) error {
 	for _, s := range g.Subscriptions {
 		id := operator.SubscriptionID{Group: g.Name, Subscriber: s.Name}
-		last := r.reconciling.keyChecks[id]
+		last := d.reconciling.keyChecks[id]
 		differs := func(other groupdef.Subscription) bool {
 			return other.Name == s.Name && (other.Order != s.Order || len(other.Handlers) != len(s.Handlers))
 		}
-		if !s.MixedKeys || !r.self.Has(id) || time.Since(last.at) < keyCheckInterval || slices.ContainsFunc(running, differs) {
+		if !s.MixedKeys || !d.cfg.Self.Has(id) || time.Since(last.at) < keyCheckInterval || slices.ContainsFunc(running, differs) {
 			continue
 		}
-		clean, err := r.e.Consumer.Rollout().HasOnlyOwnKeys(ctx, g.Name, s.Name)
+		clean, err := d.cfg.Consumer.Rollout().HasOnlyOwnKeys(ctx, g.Name, s.Name)
 		if err != nil {
 			return err
 		}
@@ -135,11 +157,11 @@ func (r *Reporter) endMixedKeys(ctx context.Context, g *groupdef.Group, running 
 		if clean {
 			check.cleanIn = g.Revision
 		}
-		r.reconciling.keyChecks[id] = check
+		d.reconciling.keyChecks[id] = check
 		if !clean || last.cleanIn != g.Revision {
 			continue
 		}
-		_, err = groupdef.Update(ctx, r.store, g.Version, g.Name, func(stored *groupdef.Group) error {
+		_, err = groupdef.Update(ctx, d.cfg.Storage, g.Version, g.Name, func(stored *groupdef.Group) error {
 			if s := stored.Subscription(s.Name); s != nil && stored.Revision == g.Revision {
 				s.MixedKeys = false
 				if s.SharesOrder() {
