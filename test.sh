@@ -4,7 +4,8 @@
 #   ./test.sh                          the library, and the adapters for PostgreSQL and RabbitMQ
 #   ./test.sh -backends                the other databases and brokers, the simulation and the integration tests
 #   ./test.sh -full                    both, and restarts, clusters, swarms, torture, upgrades,
-#                                      the race detector, the timed tests and -current
+#                                      the race detector, the timed tests and -current; it leaves out
+#                                      the parts that have passed on this commit
 #   ./test.sh -part brokers pulsar     these parts of the full tier
 #   ./test.sh -parts                   lists the parts and their packages
 #   ./test.sh -pulsar                  the part pulsar, and Pulsar's torture and upgrade tests

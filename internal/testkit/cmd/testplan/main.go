@@ -71,8 +71,12 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	record := openPassRecord(ctx, ".", r)
 	err = p.run(ctx, m)
 	skips.report()
+	if len(r.parts) == 1 && err == nil && len(skips.reasons()) == 0 {
+		err = record.add(ctx, r.parts[0])
+	}
 	switch {
 	case ctx.Err() != nil:
 		fmt.Println("test.sh: interrupted")

@@ -92,6 +92,13 @@ func TestPlainRunAndBackendsTogetherRunEveryPackageOnce(t *testing.T) {
 	}
 }
 
+func TestPlainRunBeginsWithTheSuitesThatWait(t *testing.T) {
+	t.Parallel()
+	if first := packagesIn(planOf(t))[:2]; !slices.Equal(first, []string{"./storage/postgres", "./transport/rabbitmq"}) {
+		t.Errorf("it begins with %q", first)
+	}
+}
+
 func TestPartRefusesAnotherSelection(t *testing.T) {
 	t.Parallel()
 	for _, args := range []string{"-part", "-part -v", "-part nosuch", "-part bus -run X", "-part bus -current", "./cap -part bus", "-part bus -backends"} {

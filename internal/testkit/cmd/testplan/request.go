@@ -12,6 +12,8 @@ type request struct {
 	full, backends, onlyPulsar, race, listParts bool
 	// selected means that a package or a flag narrows the tests.
 	selected bool
+	// resumes means that the parts which have passed on this commit are left out.
+	resumes  bool
 	servers  string // -main, -current or empty
 	parts    []string
 	packages []string // paths and patterns from the root
@@ -63,6 +65,7 @@ func parse(args []string, full bool) (r request, err error) {
 		return r, errors.New("a part selects its own tests and servers; to select others, with packages or flags such as -run or -current, use -full instead of -part")
 	case len(r.parts) == 0 && r.full && !selectsOthers:
 		r.parts = partNames()
+		r.resumes = true
 	}
 	return r, nil
 }

@@ -127,7 +127,12 @@ func (p plan) buildServices(ctx context.Context, env []string) ([]string, error)
 // runParts runs parts one after another, each on new servers, and reports their durations.
 func runParts(ctx context.Context, r request, skips skipLog) (failed error) {
 	var summary strings.Builder
+	record := openPassRecord(ctx, ".", r)
 	for _, name := range r.parts {
+		if r.resumes && record.has(name) {
+			fmt.Fprintf(&summary, "%-21s  passed earlier on this commit; delete %s to repeat it\n", name, passFile)
+			continue
+		}
 		fmt.Printf("\n=== part %s\n", name)
 		begun := time.Now()
 		result, err := runPart(ctx, r, name, skips)

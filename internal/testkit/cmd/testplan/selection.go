@@ -77,7 +77,8 @@ func (c checkout) selectPackages(ctx context.Context, r request, p part) (select
 		if err != nil {
 			return nil, err
 		}
-		s.add(slices.DeleteFunc(root, func(pkg string) bool { return backendPackages.MatchString(pkg) != r.backends })...)
+		root = slices.DeleteFunc(root, func(pkg string) bool { return backendPackages.MatchString(pkg) != r.backends })
+		s.add(waitingFirst(root)...)
 	}
 	if r.backends {
 		s.add(everything(integrationModule))
@@ -93,4 +94,12 @@ func (c checkout) selectPackages(ctx context.Context, r request, p part) (select
 		s[integrationModule], err = c.packages(ctx, integrationModule)
 	}
 	return s, err
+}
+
+// waitingFirst puts the suites first that mostly wait for PostgreSQL or RabbitMQ. go test starts packages in the order
+// of its arguments, so those waits then overlap the work of the others.
+func waitingFirst(packages []string) []string {
+	waits := func(pkg string) bool { return pkg == "./storage/postgres" || pkg == "./transport/rabbitmq" }
+	first := slices.DeleteFunc(slices.Clone(packages), func(pkg string) bool { return !waits(pkg) })
+	return append(first, slices.DeleteFunc(slices.Clone(packages), waits)...)
 }
