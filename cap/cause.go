@@ -37,9 +37,9 @@ func causeFrom(ctx context.Context) Info {
 	return Info{}
 }
 
-// encodeWithCause is encodeHeaders with the headers of a cause. They replace those that a
-// handler has copied from its own message, but no others. Wherever they come from, they are left
-// out if the message would be refused with them, for example at a transport's limit.
+// encodeWithCause encodes the headers of a message, after adding those that name the message which has caused it. They
+// replace those that a handler has copied from its own message, but no others. Wherever they come from, they are left out if
+// the message would be refused with them, for example at a transport's limit.
 func (b *Bus) encodeWithCause(m *Message, key string, cause Info) ([]byte, error) {
 	if given := m.Headers[transport.HeaderCauseID]; cause.Message != nil && (given == "" || given == cause.Message.Headers[transport.HeaderCauseID]) {
 		setCause(m.Headers, cause)

@@ -56,7 +56,7 @@ type derivedIDs struct{ used sync.Map }
 
 type derivedIDsKey struct{}
 
-// attemptContext is handlerContext for one attempt.
+// attemptContext returns the context for one attempt of a handler, with an empty record of the ids that the attempt derives.
 func (b *Bus) attemptContext(ctx context.Context) context.Context {
 	return context.WithValue(b.handlerContext(ctx), derivedIDsKey{}, &derivedIDs{})
 }
@@ -115,7 +115,8 @@ func (w *derivedWriter) Append(ctx context.Context, recs ...*storage.Record) err
 	return nil
 }
 
-// appendDerived is appendWithTimers for records whose given ids are derived. It returns those that were stored before.
+// appendDerived stores records with derived ids, and their timers. It skips those that were stored before, and returns their
+// ids.
 func (b *Bus) appendDerived(ctx context.Context, w storage.Writer, tx Tx, recs []*storage.Record, timers []timer) (map[storage.ID]bool, error) {
 	if own, ok := w.(storage.Tx); ok && nilcheck.IsNil(tx) {
 		tx = own.Value()

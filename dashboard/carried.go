@@ -9,10 +9,14 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// An unfinished count passes what it has found to the next request, which may reach another instance.
-// It does so in the body, because the parameter "through" lists every counted message.
+// An operator asks to retry all failed messages of a topic. The confirmation page counts 3,000 of them before its time
+// is up, and offers to continue. That next request may reach another instance, which knows nothing of the first, and counts
+// 2,000 more. Its page would ask to confirm only those 2,000.
+//
+// So an unfinished count carries its findings to the next request, in hidden fields of the form: the sums, some example
+// messages, and "through", which identifies the counted messages. A URL would be too short for that.
 
-// carriedSums returns the parameters besides "through" and "search" in which it does.
+// carriedSums returns the names of those fields, except "through" and "search".
 func carriedSums() []string {
 	return []string{"counted", "skipped", "due", "late", "included", "examples", "left"}
 }

@@ -21,7 +21,7 @@ import (
 const (
 	inOtherVersion = "instances of another version get the later messages with its key, which would not wait for it"
 	inSharedOrder  = "its handler has joined a shared order, whose later messages with its key might not wait for it"
-	inOtherHome    = "its handler is now in another subscription, whose later messages with its key might not wait for it"
+	inOtherSubscription    = "its handler is now in another subscription, whose later messages with its key might not wait for it"
 	inChangedOrder = "the order of its subscription has changed, so later messages with its key might not wait for it"
 )
 
@@ -101,10 +101,10 @@ func (k *orderCheck) destinationOf(row *storage.Row) (d destination) {
 	if len(own) == 0 && len(orders) > 0 {
 		return destination{handlers: orders, unguarded: inSharedOrder}
 	}
-	if home := k.homeElsewhere(row); home != nil {
-		own = handlersFor(home, row.Topic)
-		if home.Order != groupdef.Unordered {
-			d.unguarded = cmp.Or(d.unguarded, inOtherHome)
+	if assigned := k.assignedElsewhere(row); assigned != nil {
+		own = handlersFor(assigned, row.Topic)
+		if assigned.Order != groupdef.Unordered {
+			d.unguarded = cmp.Or(d.unguarded, inOtherSubscription)
 		}
 	} else if len(own) == 0 {
 		own = k.definedHandlers(row)
@@ -113,8 +113,8 @@ func (k *orderCheck) destinationOf(row *storage.Row) (d destination) {
 	return d
 }
 
-// homeElsewhere returns the subscription to which a row would move after its retry, or nil.
-func (k *orderCheck) homeElsewhere(row *storage.Row) *groupdef.Subscription {
+// assignedElsewhere returns the subscription to which a row would move after its retry, or nil.
+func (k *orderCheck) assignedElsewhere(row *storage.Row) *groupdef.Subscription {
 	for _, g := range k.defined {
 		if g.Version != row.Version || g.Name != row.Group || g.Subscription(row.Subscriber).Overlaps(row.Topic) {
 			continue

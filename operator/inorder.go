@@ -113,7 +113,8 @@ func (c *change) requeueInOrder(ctx context.Context, f Filter, check *orderCheck
 	return left, nil
 }
 
-// requeueNamed is requeueInOrder for a filter with ids.
+// requeueNamed requeues the rows that a filter names by id, unless they are overtaken. It reports the overtaken rows, and
+// returns the others that it has left.
 func (c *change) requeueNamed(ctx context.Context, f Filter) (left []storage.ID, _ error) {
 	c.recoverReservations(ctx)
 	l, err := c.store.List(ctx, f, storage.Page{Limit: storage.MaxPage})

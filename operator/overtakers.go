@@ -13,6 +13,13 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// A message that sets a product's price to 10 fails permanently. A later one with the same key sets it to 12, and succeeds.
+// If an operator now retried the first, the price would return to 10. The later message is the overtaker, and a retry leaves
+// out the overtaken one.
+//
+// This file searches the rows that follow a failed one for such a row. One that has succeeded always overtakes. An unfinished
+// one does so too, unless it is certain to wait for the retried row: an instance may have it in memory and be about to start it.
+
 const (
 	// maxOvertakerPages bounds the search for the later rows of some keys. No index has the keys of finished rows.
 	maxOvertakerPages = 100

@@ -79,7 +79,8 @@ func (o *Operator) recallRetry(ctx context.Context, row *storage.Row, dryRun boo
 // needsIdleRows reports whether the action refuses a terminal row that is still due.
 func (c *change) needsIdleRows() bool { return c.checksOrder() || c.action == ActionDelete }
 
-// recallNamed is recallWithdrawn for a filter with ids.
+// recallNamed ends the wait of the rows that a filter names by id, if their owner is paused or gone. It does nothing unless
+// the change needs idle rows.
 func (c *change) recallNamed(ctx context.Context, f Filter) error {
 	if !c.needsIdleRows() {
 		return nil

@@ -105,7 +105,7 @@ func (p *removalPlan) check(instances []Instance) error {
 
 // isMovingOut reports whether an instance has a former handler in another subscription, which still waits for its rows.
 func isMovingOut(g *groupdef.Group, f groupdef.Former, instances []Instance) bool {
-	if home := g.Home(f.Handler); home != nil && !slices.Contains(home.Arriving, f.Name) {
+	if assigned := g.AssignedTo(f.Handler); assigned != nil && !slices.Contains(assigned.Arriving, f.Name) {
 		return false
 	}
 	isIt := func(s Subscription) bool {

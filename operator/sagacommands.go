@@ -32,7 +32,8 @@ func (o *Operator) SagaCommands(ctx context.Context, messages ...*Message) (map[
 	return runs, nil
 }
 
-// refusedCommands is haltedCommands if the change would run them again.
+// refusedCommands returns the failed saga commands among ids that a retry or a requeue must not run again. For other changes
+// it returns none.
 func (c *change) refusedCommands(ctx context.Context, box Box, ids []storage.ID) (runs map[string]string, err error) {
 	if box == Received && (c.action == ActionRetry || c.action == ActionRequeue) {
 		runs, err = c.haltedCommands(ctx, ids)
@@ -40,7 +41,8 @@ func (c *change) refusedCommands(ctx context.Context, box Box, ids []storage.ID)
 	return runs, err
 }
 
-// haltedCommands is SagaCommands for rows of the inbox.
+// haltedCommands finds those of some inbox rows that Retry refuses with ErrSagaCommand, and returns the saga's run for each
+// by its id.
 func (o *Operator) haltedCommands(ctx context.Context, ids []storage.ID) (map[string]string, error) {
 	runs := map[string]string{}
 	f := Filter{Box: Received, States: []State{Failed}}

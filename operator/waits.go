@@ -219,7 +219,8 @@ func (w *waits) readLines(ctx context.Context, store storage.Storage, rows []*st
 	return readHeads(ctx, store, rows, linkedTo(w.siblingsIn(versionGroupOf(rows[0])), subscribers...))
 }
 
-// readHeads is readLines with only the heads of some subscriptions, which are sorted.
+// readHeads returns, for each key of some rows of one group, its first unfinished row in each of the subscribers, which are
+// sorted.
 func readHeads(ctx context.Context, store storage.Storage, rows []*storage.Row, subscribers []string) (map[string]keyLine, error) {
 	keys := map[string]bool{}
 	for _, row := range rows {

@@ -84,11 +84,11 @@ func (a *request) followsQuickRun() bool {
 	return a != nil && a.next && a.succeeded != storage.ID{} && a.took < quickRun
 }
 
-// reserver is optional on a KeyTaker that shares rows with other instances.
-type reserver interface {
-	// Reserve is told of rows that were taken over ahead of their turn. It makes them unowned again
+// earmarker is optional on a KeyTaker that shares rows with other instances.
+type earmarker interface {
+	// Earmark is told of rows that were taken over ahead of their turn. It makes them unowned again
 	// unless they start soon.
-	Reserve(recs []*storage.Record)
+	Earmark(recs []*storage.Record)
 }
 
 // successors selects the due, readable rows that follow the given heads without a gap, up

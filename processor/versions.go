@@ -13,7 +13,8 @@ func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
 	return NewNeedRetry(cfg)
 }
 
-// NewAlsoOrder is like NewAlso, for rows with a key.
+// NewAlsoOrder returns the poller for an additional version's rows with a key, with the same taker and in-flight set. It
+// notices free capacity only every PollInterval.
 func NewAlsoOrder(cfg OrderConfig, renewer *engine.Renewer) *Order {
 	cfg.Renewer = renewer
 	cfg.Taker = unsignalledKeys{cfg.Taker}

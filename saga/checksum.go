@@ -14,9 +14,9 @@ import (
 	"github.com/capbus/gocap/internal/metadata/sagastore"
 )
 
-// identity is sagastate.Saga.Definition. It covers what stored state depends on, so that
-// a changed definition is detected even if its Version is not. The way it is computed is
-// part of the stored format.
+// identity returns the value for sagastate.Saga.Definition: the version and a checksum. That covers what stored state
+// depends on, so that a changed definition is detected even if its Version is not. The way it is computed is part of the
+// stored format.
 func (d Definition[D]) identity() string {
 	shape, _ := dataShape[D]() // Validate reports the error
 	sum := sha256.Sum256([]byte(shape + d.stepsText()))

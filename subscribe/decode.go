@@ -19,7 +19,8 @@ type decoder struct {
 	validate bool
 }
 
-// decodeFailure is Undecodable, unless the application's codec or Validate method has asked for a retry.
+// decodeFailure marks an error as that of an undecodable body, which fails permanently, unless the application's codec or
+// Validate method has asked for a retry.
 func decodeFailure(err error) error {
 	if attempt.AsksForRetry(err) {
 		return err

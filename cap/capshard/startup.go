@@ -52,8 +52,9 @@ func (up *startup) awaitHome(ctx context.Context, shard string, result error) er
 	}
 }
 
-// awaitAnnouncements is awaitShards for the announcements. A new handler in an order needs all of them:
-// in a shard that lacks one, the running instances would store its messages out of their place.
+// awaitAnnouncements waits until enough shards have stored the instance's report, and returns how many have answered. If the
+// program adds a handler to an order, it waits for all of them: in a shard without the report, the running instances would
+// store that handler's messages out of their place.
 func (up *startup) awaitAnnouncements(ctx context.Context, expected int) (int, error) {
 	shards := cap(up.announced)
 	read, err := awaitShards(ctx, up.announced, expected, shards)

@@ -140,8 +140,8 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	})
 }
 
-// expired is like ctx.Err, but also reads the clock: in a process that was suspended, the
-// context's timer may not have fired yet.
+// expired returns an error if ctx has ended or its deadline has passed. It reads the clock, because in a process that was
+// suspended, the context's timer may not have fired yet.
 func expired(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		return context.DeadlineExceeded

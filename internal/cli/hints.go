@@ -36,7 +36,8 @@ func (w locationFlags) tableArgs() string {
 	return args.String()
 }
 
-// args is tableArgs with --service. A service that is not empty replaces the given one.
+// args returns the flags with which a suggested command finds the same tables and service. A service that is not empty
+// replaces the given one.
 func (w locationFlags) args(service string) string {
 	if service = cmp.Or(service, string(w.service)); service != "" {
 		return w.tableArgs() + "--service " + shellQuote(service) + " "

@@ -137,7 +137,7 @@ func (s *services) operators() (working operator.Services) {
 	return working
 }
 
-// watchEach is operator.Each for the databases that have not failed yet. It notes the failures.
+// watchEach calls read for each database that has not failed yet, and returns the results. It notes the failures.
 func watchEach[T any](ctx context.Context, s *services, read func(context.Context, database) (T, error)) []T {
 	values, failed := operator.Each(ctx, s.operators(), func(ctx context.Context, o *operator.Operator) (T, error) {
 		return read(ctx, s.databases[slices.IndexFunc(s.databases, func(db database) bool { return db.Operator == o })])

@@ -52,7 +52,7 @@ func (rt *route) TakeLatest(ctx context.Context, head *engine.Row) []*engine.Row
 		}
 	}
 	for _, r := range rows {
-		rt.reserved.remove(r.ID)
+		rt.earmarked.remove(r.ID)
 		rt.arrivals.polled(r.Record)
 		r.Tenant = head.Tenant
 		r.Weightless = true

@@ -186,7 +186,7 @@ func (p *turnPoller) fetch(
 	admit := func(lease *engine.Lease, recs []*storage.Record) {
 		for _, rec := range recs {
 			started[rec.ID] = true
-			rt.reserved.remove(rec.ID)
+			rt.earmarked.remove(rec.ID)
 			rt.turns.enter(rec.ID, c.tenantOf(rec))
 		}
 		c.admit(lease, false, recs)

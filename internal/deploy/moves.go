@@ -16,7 +16,7 @@ import (
 // claim adds this instance's subscriptions to a definition, with the handlers that no instance runs in another.
 // It leaves a handler in a paused subscription, because the pause would not apply to its messages elsewhere.
 func (d *Deployer) claim(ctx context.Context, g *groupdef.Group, peers []operator.Instance) error {
-	g.KeepOneHome()
+	g.KeepOneAssignment()
 	staying := d.runningIn(g.Name, peers)
 	if len(d.handlersElsewhere(g)) > 0 {
 		pauses, err := metadata.Open[operator.SubscriptionPause](d.cfg.Storage, metadata.SubscriptionPauses).All(ctx)
@@ -54,7 +54,7 @@ func (d *Deployer) withOlderRows(ctx context.Context, g *groupdef.Group) (map[st
 	found := map[string][]groupdef.Handler{}
 	for _, own := range d.program[g.Name] {
 		for _, h := range own.Handlers {
-			if g.Home(h) != nil {
+			if g.AssignedTo(h) != nil {
 				continue
 			}
 			if subscribers == nil {

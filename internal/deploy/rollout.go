@@ -97,7 +97,7 @@ func (d *Deployer) define(ctx context.Context, group string, s *startState) (*gr
 			for _, own := range d.program[group] {
 				g.Adopt(own)
 				for _, h := range older[own.Name] {
-					g.Await(g.Home(h).Name, h.Name)
+					g.Await(g.AssignedTo(h).Name, h.Name)
 				}
 			}
 			g.Narrow(d.runningIn(group, s.peers), func(*groupdef.Subscription, groupdef.Handler) bool { return false })

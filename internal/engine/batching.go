@@ -20,7 +20,7 @@ func (q *Queue[K]) gathering(l *line[K]) bool {
 	if l.batching.Wait == 0 || len(l.suspects) > 0 || l.rows >= l.batching.Size || l.bytes >= q.maxBytes(l.key) {
 		return false
 	}
-	if l.batching.OnlyWhileBusy && (l.running == l.reserved || l.turns.Len() > 1) {
+	if l.batching.OnlyWhileBusy && (l.running == l.booked || l.turns.Len() > 1) {
 		return false
 	}
 	now := time.Now()

@@ -18,7 +18,7 @@ type line[K comparable] struct {
 	tenants  map[string]*tenantLine
 	turns    list.List // the tenants that have rows other than suspects
 	running  int
-	reserved int           // those of running that have yet to call Take
+	booked   int           // those of running that have yet to call Take
 	moved    time.Time     // when it was made, or a run last ended, or began with no other running
 	slot     *list.Element // in the ring; nil: no rows wait
 }

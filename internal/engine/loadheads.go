@@ -38,8 +38,9 @@ func (lease *Lease) LoadHeads(
 // fewLookups is the most pairs of a subscription and a key for which KeyHeads asks the member.
 const fewLookups = 400
 
-// KeyHeads is storage.Inspector.KeyHeads in the version of the lease. It prefers the member, which knows its busy keys.
-// During a backup, the index keeps the finished rows of such a key, and only the member can skip them.
+// KeyHeads returns the first unfinished row of some keys in each of some subscriptions, in the version of the lease. It
+// prefers the member to the storage: during a backup, the index keeps the finished rows of a busy key, and only the member
+// can skip them.
 func (lease *Lease) KeyHeads(ctx context.Context, q storage.KeyHeadQuery) ([]storage.KeyHead, error) {
 	defer lease.watchdog.Enter(ctx, "reading the keys of sibling subscriptions")()
 	if loader, ok := lease.Member.(storage.HeadLoader); ok && len(q.Subscribers)*len(q.Keys) <= fewLookups {

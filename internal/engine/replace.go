@@ -23,7 +23,8 @@ func (e *Executor) AdmitFollower(r *Row) {
 	}
 }
 
-// CommittedWith is Committed for a row and the earlier ones that it has replaced. They do not count as handled.
+// CommittedWith completes a row whose success was stored in its handler's transaction, and the earlier rows that it has
+// replaced. Those do not count as handled.
 func (e *Executor) CommittedWith(keep time.Duration, r *Row, replaced []*Row) {
 	list := e.successes(keep, append(replaced, r))
 	for i, earlier := range replaced {

@@ -10,10 +10,9 @@ func (q *Queue[K]) isFull() bool { return q.Workers > 0 && q.busy >= q.Workers }
 
 func (q *Queue[K]) occupied() bool { return q.isFull() && time.Since(q.full) >= OccupiedAfter }
 
-// ReserveSpare is Reserve for a line's spare worker, and does not wait. It succeeds if the line has no
-// run and the other workers keep it waiting. That run ends with SpareDone. Otherwise waiting
-// reports whether the line has rows.
-func (q *Queue[K]) ReserveSpare(key K) (lease *Lease, ok, waiting bool) {
+// BookSpare books a turn for a line's spare worker, and does not wait. It succeeds if the line has no run and the other
+// workers keep it waiting. That run ends with SpareDone. Otherwise waiting reports whether the line has rows.
+func (q *Queue[K]) BookSpare(key K) (lease *Lease, ok, waiting bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.lines[key]
@@ -29,12 +28,12 @@ func (q *Queue[K]) ReserveSpare(key K) (lease *Lease, ok, waiting bool) {
 		return nil, false, true
 	}
 	l.running = 1
-	l.reserved = 1
+	l.booked = 1
 	l.moved = time.Now()
 	return (*from)[0].Lease, true, true
 }
 
-// SpareDone ends a run that ReserveSpare began.
+// SpareDone ends a run that BookSpare began.
 func (q *Queue[K]) SpareDone(key K) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -15,7 +15,8 @@ type Rereader[T any] struct {
 	decoded atomic.Pointer[map[string]T] // by their stored text
 }
 
-// All is Table.All. The slice is new, but what its values point to is shared between calls, and must not be changed.
+// All returns up to MaxEntries values. The slice is new, but what its values point to is shared between calls, and must not
+// be changed.
 func (r *Rereader[T]) All(ctx context.Context) ([]T, error) {
 	entries, err := r.store.Entries(ctx, storage.EntryQuery{Kind: r.kind, Limit: MaxEntries})
 	if err != nil {

@@ -85,7 +85,8 @@ func (c Claims) Check(ctx context.Context) error {
 	return nil
 }
 
-// Take is Check, and records the service as a holder of each name. Of two services that start at once, one is refused.
+// Take records the service as a holder of each name, and refuses a name that another service has. Of two services that start
+// at once, one is refused.
 func (c Claims) Take(ctx context.Context) error {
 	for _, d := range c.Declarations {
 		if err := c.take(ctx, d); err != nil {

@@ -80,7 +80,8 @@ func (s *State) recordStart(v view) bool {
 // owedGap returns the index of the first gap that is owed, or -1.
 func (s *State) owedGap() int { return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed }) }
 
-// dueGap is owedGap for the gaps that have begun. A gap lies in the future if the clock was set back.
+// dueGap returns the index of the first gap that is owed and has begun, or -1. A gap lies in the future if the clock was set
+// back.
 func (s *State) dueGap(now time.Time) int {
 	return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed && !g.From.After(now) })
 }

@@ -110,7 +110,7 @@ func (t *inboxTx) beginReal(ctx context.Context, level sql.IsolationLevel) (err 
 	return t.beginByDriver(ctx, l, level)
 }
 
-// beginByDriver is beginReal on a connection, or with nil on the pool.
+// beginByDriver lets the driver begin the real transaction, on the loan's connection, or on the pool if l is nil.
 func (t *inboxTx) beginByDriver(ctx context.Context, l *loan.Loan, level sql.IsolationLevel) error {
 	var options []*sql.TxOptions
 	if t.s.d.TxOptions() != nil {

@@ -14,7 +14,7 @@ const lookupTimeout = time.Second
 
 // prepareForDuplicates keeps a duplicate from blocking other publishers. It returns ErrDuplicate for a given
 // id that is stored. If it cannot tell, it returns the dialect, and each given id must then start a
-// statement from InsertReserved, which costs more. The insert still refuses any duplicate that this misses.
+// statement from InsertAfterPlaceholder, which costs more. The insert still refuses any duplicate that this misses.
 func (w *writer) prepareForDuplicates(ctx context.Context, recs []*storage.Record) (dialect.DuplicateAvoider, error) {
 	d, ok := w.s.d.(dialect.DuplicateAvoider)
 	if !ok || w.readCommitted {

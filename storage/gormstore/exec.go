@@ -34,7 +34,7 @@ func (s *Store) retrySlowPath(ctx context.Context, err error, f func(ctx context
 	return err
 }
 
-// inOne is inTx, but runs a single statement in autocommit mode where possible. That
+// inOne runs f atomically, and retries transient errors. If f is a single statement, it uses autocommit where possible. That
 // saves two round trips, and a frozen process holds no row locks.
 func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Context, tx dialect.Conn) error) error {
 	if !single || !s.caps.Autocommit || !s.caps.Returning {
@@ -133,13 +133,14 @@ func (s *Store) recoverable(ctx context.Context, tx dialect.Conn, f func() error
 	return errors.Join(err, release)
 }
 
-// retryTransient is retryBusy within the bus's limit of connections. f must use one at a time.
+// retryTransient waits until the bus may use another connection, and then repeats f while it fails with a transient error. f
+// must use one connection at a time.
 func (s *Store) retryTransient(ctx context.Context, f func() error) error {
 	return s.unlessCancelled(ctx, s.limited(ctx, func() error { return s.retryBusy(ctx, f) }))
 }
 
-// retryNested is retryTransient for an f that calls it again. Its context does not wait for the limit,
-// because f has its turn already.
+// retryNested does the same for an f that calls retryTransient itself. The context of f does not wait for a connection
+// again, because f has its turn already.
 func (s *Store) retryNested(ctx context.Context, f func(ctx context.Context) error) error {
 	return s.retryTransient(ctx, func() error { return f(connlimit.Exempt(ctx)) })
 }

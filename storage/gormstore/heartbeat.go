@@ -14,7 +14,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// heartbeatConn reserves a connection for heartbeats while there are members, so that
+// heartbeatConn dedicates a connection to heartbeats while there are members, so that
 // an exhausted pool cannot make their leases expire.
 type heartbeatConn struct {
 	db     *sql.DB         // nil on SQLite, which prioritizes writes instead, and with a native driver
@@ -24,31 +24,31 @@ type heartbeatConn struct {
 	suspect atomic.Bool  // see distrust
 	expired atomic.Int64 // the pool's MaxLifetimeClosed at the latest heartbeat
 
-	mu       sync.Mutex // locked before reservations.mu
-	members  int
-	reserved bool      // counted in reservations
-	conn     *sql.Conn // nil: none, or it is in use
+	mu      sync.Mutex // locked before dedications.mu
+	members int
+	counted bool      // it is among dedications
+	conn    *sql.Conn // nil: none, or it is in use
 }
 
-// connsPerReservation is the pool size needed for each reserved connection.
-const connsPerReservation = 4
+// connsPerDedicated is the pool size needed for each dedicated connection.
+const connsPerDedicated = 4
 
-// reservationCounts counts the reserved connections of each pool, so that several
+// dedicationCounts counts the dedicated connections of each pool, so that several
 // stores cannot exhaust it.
-type reservationCounts struct {
+type dedicationCounts struct {
 	mu sync.Mutex
 	of map[*sql.DB]int
-	// MaxTx allows for one reservation. Each further one occupies the slot of a transaction, so that
+	// MaxTx allows for one dedication. Each further one occupies the slot of a transaction, so that
 	// a connection remains for other statements.
 	slots map[*sql.DB][]*txlimit.Slots
 }
 
 //nolint:gochecknoglobals // stores on one pool know nothing of each other
-var reservations = reservationCounts{of: make(map[*sql.DB]int), slots: make(map[*sql.DB][]*txlimit.Slots)}
+var dedications = dedicationCounts{of: make(map[*sql.DB]int), slots: make(map[*sql.DB][]*txlimit.Slots)}
 
-// take releases a previous reservation, and makes a new one if it is wanted and the
+// take releases a previous dedication, and makes a new one if it is wanted and the
 // pool is large enough.
-func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
+func (r *dedicationCounts) take(db *sql.DB, had, wants bool) bool {
 	limit := db.Stats().MaxOpenConnections
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -56,7 +56,7 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 	if had {
 		n--
 	}
-	has := wants && (limit == 0 || (n+1)*connsPerReservation <= limit)
+	has := wants && (limit == 0 || (n+1)*connsPerDedicated <= limit)
 	if has && limit > 0 && len(r.slots[db]) < n {
 		has = r.occupySlot(db, limit)
 	}
@@ -76,7 +76,7 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 }
 
 // occupySlot reports false if transactions use all slots. The next heartbeat then tries again.
-func (r *reservationCounts) occupySlot(db *sql.DB, conns int) bool {
+func (r *dedicationCounts) occupySlot(db *sql.DB, conns int) bool {
 	slots := txlimit.OfPool(txlimit.SQLPool(db), dialect.TxLimit(conns))
 	if _, entered := slots.TryEnter(txlimit.Heartbeat); !entered {
 		return false
@@ -92,29 +92,29 @@ func newHeartbeatConn(db *sql.DB, native nativetx.Driver, d dialect.Dialect) *he
 	return &heartbeatConn{db: db, native: native, turns: connlimit.New(1)}
 }
 
-// dedicated reports whether a connection is reserved. It returns the connection if the
+// dedicated reports whether heartbeats have a connection of their own. It returns the connection if the
 // application has shrunk the pool.
 func (h *heartbeatConn) dedicated() bool {
 	if h.db == nil {
 		return h.native != nil
 	}
 	h.mu.Lock()
-	conn := h.reserve()
-	reserved := h.reserved
+	conn := h.dedicate()
+	counted := h.counted
 	h.mu.Unlock()
 	if conn != nil {
 		_ = conn.Close() // it only gives the connection back
 	}
-	return reserved
+	return counted
 }
 
-// reserve updates the reservation, and returns the connection if it was lost. The
+// dedicate updates the dedication, and returns the connection if it was lost. The
 // caller holds h.mu.
-func (h *heartbeatConn) reserve() (unwanted *sql.Conn) {
+func (h *heartbeatConn) dedicate() (unwanted *sql.Conn) {
 	if h.db == nil {
 		return nil
 	}
-	if h.reserved = reservations.take(h.db, h.reserved, h.members > 0); !h.reserved {
+	if h.counted = dedications.take(h.db, h.counted, h.members > 0); !h.counted {
 		unwanted, h.conn = h.conn, nil
 	}
 	return unwanted
@@ -140,7 +140,7 @@ func (h *heartbeatConn) join(ctx context.Context, wait time.Duration) {
 func (h *heartbeatConn) leave() error {
 	h.mu.Lock()
 	h.members--
-	conn, last := h.reserve(), h.members == 0
+	conn, last := h.dedicate(), h.members == 0
 	h.mu.Unlock()
 	if last && h.native != nil {
 		h.native.CloseHeartbeat()
@@ -155,7 +155,7 @@ func (h *heartbeatConn) leave() error {
 func (h *heartbeatConn) close() error {
 	h.mu.Lock()
 	h.members = -1 << 31
-	conn := h.reserve()
+	conn := h.dedicate()
 	h.mu.Unlock()
 	if conn == nil {
 		return nil
@@ -233,7 +233,7 @@ func (h *heartbeatConn) first(ctx context.Context, q dialect.Query, conn *sql.Co
 // keep stores the connection for the next beat, if there is to be one.
 func (h *heartbeatConn) keep(conn *sql.Conn) {
 	h.mu.Lock()
-	if h.conn == nil && h.reserved {
+	if h.conn == nil && h.counted {
 		h.conn, conn = conn, nil
 	}
 	h.mu.Unlock()

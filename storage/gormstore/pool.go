@@ -37,7 +37,7 @@ func (s *Store) beginWith(ctx context.Context, opts *sql.TxOptions) (dialect.Tx,
 	return tx, nil
 }
 
-// session reserves one connection until release is called. Where a wrapper hides
+// session pins one connection until release is called. Where a wrapper hides
 // the *sql.DB, only a transaction can do that. It outlives ctx, so that the caller
 // can restore the session's state before the connection returns to the pool.
 func (s *Store) session(ctx context.Context) (c gorm.ConnPool, release func() error, err error) {

@@ -52,7 +52,8 @@ const (
 	roleSwitched            // the handler's is restored afterwards
 )
 
-// withRole is inOwnRole for statements that depend on the roleState.
+// withRole runs f in the store's own role within a handler's transaction, and then restores the handler's. It tells f
+// whether the role has been switched, or is only trusted to be the right one.
 func (s *Store) withRole(ctx context.Context, tx dialect.Conn, f func(roleState) error) error {
 	d, ok := s.d.(dialect.RoleSwitcher)
 	if !ok {

@@ -51,7 +51,8 @@ func (s *Store) script(ctx context.Context, level sql.IsolationLevel) (_ loan.Sc
 	}, s.isMariaDB() && !s.refusesScript.Load()
 }
 
-// beginScripted is loan.BeginConnTx. It leaves the transaction to the driver if a proxy does not understand MariaDB's script.
+// beginScripted begins a transaction with the statements of a script. If a proxy does not understand MariaDB's script, it
+// leaves the transaction to the driver.
 func (s *Store) beginScripted(ctx context.Context, pool *sql.DB, first *loan.Loan, script loan.Script) (*loan.ConnTx, *loan.Loan, error) {
 	tx, unused, err := loan.BeginConnTx(ctx, pool, first, script)
 	if !s.isMariaDB() {

@@ -92,8 +92,8 @@ func (m *member) watchSequence(ctx context.Context) {
 	})
 }
 
-// repairSequence is alignSequence for a caller that holds a connection. It fails only if the
-// counter is known to be behind.
+// repairSequence advances the counter of seq if it is behind the rows, for a caller that holds a connection. It fails only
+// if the counter is known to be behind.
 func (s *Store) repairSequence(ctx context.Context, b storage.Box) error {
 	err := s.background.run(ctx, task("align "+b.String()), func(ctx context.Context) error { return s.alignSequence(ctx, b) })
 	if state := s.sequence(b).Load(); err == nil || state == nil || !state.behind {

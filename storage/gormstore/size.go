@@ -43,7 +43,8 @@ func (s *Store) batchLen(recs []*storage.Record) int {
 	return statementLen(recs, s.d.MaxBytes(), dialect.Size)
 }
 
-// statementLen is batchLen for any kind of record. A limit of 0 allows any size.
+// statementLen returns how many of the first records fit into one statement of limit bytes, and at least one. A limit of 0
+// allows any size.
 func statementLen[T any](recs []T, limit int, size func(T) int) int {
 	sum := 0
 	for i, r := range recs[:min(len(recs), dialect.MaxRows)] {

@@ -25,7 +25,7 @@ const (
 // refusesReads reports whether polls must not use their results, because those may be stale.
 func (s *Store) refusesReads() bool { return s.splitReads.Load() && !s.cfg.AllowLoss }
 
-// poll is retryTransient for a read whose rows the engines send or handle. While the store refuses its reads,
+// poll runs a read whose rows the engines send or handle, and retries transient errors. While the store refuses its reads,
 // poll repeats the audit instead, so that the engines resume once the proxy is corrected.
 func (s *Store) poll(ctx context.Context, read func() error) error {
 	return s.retryTransient(ctx, func() error {

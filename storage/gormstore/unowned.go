@@ -8,7 +8,7 @@ import (
 	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
-// takeUnowned is TakeOver for the due rows of the outbox that have no owner. It makes one statement if there is none.
+// takeUnowned takes the due rows of the outbox that have no owner. It makes one statement if there is none.
 func (m *member) takeUnowned(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
 	if err := checkQueues(m.box, q.Lanes); err != nil {
 		return nil, m.failed("take over rows of", err)

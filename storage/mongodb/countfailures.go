@@ -22,7 +22,7 @@ type failureGroup struct {
 
 func (g *failureGroup) isLeftOut() bool { return g.Withdrawn || g.Retrying }
 
-// countFailures is countState for storage.StateFailed with CountQuery.SkipWithdrawn.
+// countFailures counts the failed messages that were not given up or erased.
 //
 // Withdrawn messages expire. So if they, or those that retry, use up the limit, the failures that are kept forever are still found in their
 // own range of the index of expiries, and the held ones among the unfinished messages. No index tells the rest apart.

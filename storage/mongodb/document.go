@@ -86,7 +86,7 @@ func (d *message) record(now bson.DateTime) *storage.Record {
 	}
 }
 
-// held is Record.Held for a document that may have only the fields of a head.
+// held reports whether a message has failed permanently and blocks its key. It needs only the fields of a head.
 func (d *message) held() bool {
 	return d.Status == storage.Failed && d.Key != "" && d.dueAt() >= heldFrom
 }
@@ -147,7 +147,7 @@ func joinedExpr(names ...string) bson.M {
 	return bson.M{"$concat": parts[1:]}
 }
 
-// queueExpr is queueName in an update pipeline.
+// queueExpr returns the expression with which an update pipeline computes the name of a message's queue under an owner.
 func queueExpr(owner int64) bson.M {
 	return joinedExpr("$version", "$group", "$subscriber", strconv.FormatInt(owner, 10))
 }

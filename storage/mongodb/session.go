@@ -68,7 +68,7 @@ func (s *Store) do(ctx context.Context, operation string, f func(context.Context
 	return nil
 }
 
-// call is Store.do for an operation with a result.
+// call runs an operation with a result in a session of its own.
 func call[T any](ctx context.Context, s *Store, operation string, f func(context.Context) (T, error)) (T, error) {
 	var result, zero T
 	err := s.do(ctx, operation, func(ctx context.Context) (err error) {
@@ -99,7 +99,7 @@ func inTx(ctx context.Context, f func() error) error {
 	return backoff.RepeatTx(ctx, func() error { return txError(tryTx(ctx, f)) }, storage.ErrConflict)
 }
 
-// tryTx is inTx without repeats.
+// tryTx runs f in a transaction of the context's session, once.
 func tryTx(ctx context.Context, f func() error) error {
 	sess := mongo.SessionFromContext(ctx)
 	if err := startTransaction(sess); err != nil {

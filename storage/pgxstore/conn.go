@@ -74,7 +74,8 @@ func (d *driver) Bind(value any) (nativetx.Conn, bool, error) {
 	return c.notifying(), true, nil
 }
 
-// bindInTurn is pgxtx.Bind, which looks at a connection that repositories may be using.
+// bindInTurn turns a transaction of pgx into an Execer. That reads the state of a connection which repositories may be
+// using, so it waits for its turn.
 func bindInTurn(value any) (e storage.Execer, ok bool, err error) {
 	ctx := context.Background() //nolint:forbidigo // Bind has no context
 	err = txsession.Scope{Key: value}.Exclusive(ctx, func(*txsession.Session) (err error) {

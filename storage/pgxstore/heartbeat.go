@@ -13,7 +13,7 @@ import (
 // closeTimeout bounds the closing of a connection.
 const closeTimeout = 100 * time.Millisecond
 
-// heartbeat has a connection outside the pool. One that was reserved in the pool would take a
+// heartbeat has a connection outside the pool. One that came from the pool would take a
 // quarter of a default pool, and could not be replaced while that is exhausted.
 type heartbeat struct {
 	pool *pgxpool.Pool

@@ -8,7 +8,8 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/driver/pglisten"
 )
 
-// listen is pglisten.Run on a connection outside the pool.
+// listen opens a connection outside the pool, and calls notified for each notification on a channel, until ctx ends or the
+// connection fails.
 func (d *driver) listen(ctx context.Context, channel string, notified func()) error {
 	limited, cancel := context.WithTimeout(ctx, pglisten.ReplyTimeout)
 	defer cancel()

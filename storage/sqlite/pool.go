@@ -56,8 +56,8 @@ func (p *pool) ReadPool() *sql.DB { return p.poll }
 // ReadsOn implements opener.SplitPool.
 func (p *pool) ReadsOn(db *sql.DB) bool { return db == p.read }
 
-// Reserve implements ctxpool.Reserver.
-func (p *pool) Reserve(ctx context.Context, query string) (ctxpool.Conn, error) {
+// Pin implements ctxpool.Pinner.
+func (p *pool) Pin(ctx context.Context, query string) (ctxpool.Conn, error) {
 	if onlyReads(query) {
 		return nil, nil
 	}

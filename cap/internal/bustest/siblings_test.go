@@ -410,7 +410,7 @@ func TestDeletingOrderedWithKeepsTheOrderAcrossTheHandlers(t *testing.T) {
 		shop.send("k", texts...)
 		release()
 		s.must(old.Stop(s.Context()))
-		pass(6 * time.Second) // the handlers have their new homes
+		pass(6 * time.Second) // the handlers are in their new subscriptions
 		shop.send("k", "c", "b last")
 		pass(3 * time.Minute)
 		s.wantCalls(&m.handled, append(texts, "c", "b last")...)

@@ -13,8 +13,8 @@ const (
 	// StallAfter is how long a subscription must complete nothing before that time counts
 	// as the duration of its handler. A shorter gap may be a scheduling delay.
 	StallAfter = 100 * time.Millisecond
-	// reservedWindows limits Snapshot.Reserved, as a multiple of the group's window.
-	reservedWindows = 8
+	// earmarkedWindows limits Snapshot.Earmarked, as a multiple of the group's window.
+	earmarkedWindows = 8
 	// otherProbes is how many rows of additional versions the ordinary polls take behind an open breaker.
 	otherProbes = 2
 )
@@ -42,7 +42,7 @@ type Snapshot struct {
 	Polled, Keyed int  // rows in flight that came from a poll, without a key and with one
 	OtherVersions int  // those of Polled and Keyed that belong to additional versions
 	Turns         int  // those of Polled and Keyed that use TurnCapacity
-	Reserved      int  // owned rows with a key that wait in the table
+	Earmarked     int  // owned rows with a key that wait in the table
 	Behind        bool // unowned rows without a key wait in the table
 
 	WaitingBytes    int64 // of the rows that wait for a worker
@@ -184,7 +184,7 @@ func (s Snapshot) Keep(received int) (unkeyed, keyed int) {
 		return 0, 0
 	}
 	if !c.slow || s.leavesToBroker() {
-		return received, max(0, reservedWindows*s.Window-s.Reserved)
+		return received, max(0, earmarkedWindows*s.Window-s.Earmarked)
 	}
 	if s.lowOnBytes() {
 		c.ahead = 0
@@ -192,13 +192,13 @@ func (s Snapshot) Keep(received int) (unkeyed, keyed int) {
 	if !s.Behind { // otherwise the older rows go first
 		unkeyed = min(c.free(), s.windowLeft(s.Fresh))
 	}
-	return unkeyed, max(0, c.free()-s.Reserved)
+	return unkeyed, max(0, c.free()-s.Earmarked)
 }
 
 // Waiting reports whether the instance owns rows for which it has no worker yet.
 func (s Snapshot) Waiting() bool {
 	c := s.capacity()
-	return c.load > c.running || s.Reserved > 0
+	return c.load > c.running || s.Earmarked > 0
 }
 
 // ProbeSurplus reports whether more rows of additional versions wait behind an open breaker than its probes need.
@@ -215,13 +215,13 @@ func (s Snapshot) WorkersLimitPolls() bool {
 }
 
 // Release returns how many rows that wait for a worker are to become unowned, because the handler
-// has turned out to be slow. If reserved is true, so are all reserved rows.
-func (s Snapshot) Release() (queued int, reserved bool) {
+// has turned out to be slow. If earmarked is true, so are all earmarked rows.
+func (s Snapshot) Release() (queued int, earmarked bool) {
 	c := s.capacity()
 	if s.OutOfBytes() {
 		c.ahead = 0
 	}
-	if !c.slow || s.leavesToBroker() || c.load+s.Reserved <= c.total()+c.ahead { // the margin absorbs changes of the estimate
+	if !c.slow || s.leavesToBroker() || c.load+s.Earmarked <= c.total()+c.ahead { // the margin absorbs changes of the estimate
 		return 0, false
 	}
 	return max(0, c.load-c.total()), true

@@ -14,13 +14,13 @@ type decisions struct {
 	poll, pollKeyed, pollOther int
 	keep, keepKeyed            int
 	release                    int
-	releaseReserved, waits     bool
+	releaseEarmarked, waits    bool
 }
 
 func decide(s snapshot) (d decisions) {
 	d.poll, d.pollKeyed, d.pollOther = s.Poll(admission.Poller{}), s.Poll(admission.Poller{Keyed: true}), s.Poll(admission.Poller{OtherVersion: true})
 	d.keep, d.keepKeyed = s.Keep(100)
-	d.release, d.releaseReserved = s.Release()
+	d.release, d.releaseEarmarked = s.Release()
 	d.waits = s.ReceiverWaits()
 	return d
 }
@@ -37,7 +37,7 @@ func TestDecisions(t *testing.T) {
 		{"not measured", func(s *snapshot) { s.Mean, s.Measured = 0, false }, decisions{8, 8, 512, 100, 4096, 0, false, false}},
 		{"fast", func(s *snapshot) { s.Mean, s.Polled = time.Millisecond, 12 }, decisions{500, 512, 500, 100, 4096, 0, false, false}},
 		{"fast and full", func(s *snapshot) { s.Mean, s.Polled, s.Fresh = time.Millisecond, 400, 1024 }, decisions{0, 512, 0, 100, 4096, 0, false, true}},
-		{"ordered", func(s *snapshot) { s.Ordered, s.Reserved = true, 2 }, decisions{7, 7, 28, 7, 5, 0, false, false}},
+		{"ordered", func(s *snapshot) { s.Ordered, s.Earmarked = true, 2 }, decisions{7, 7, 28, 7, 5, 0, false, false}},
 		{"a busy neighbor", func(s *snapshot) { s.BusyOthers = 1 }, decisions{14, 14, 56, 14, 14, 0, false, false}},
 		{"nearly full", func(s *snapshot) { s.Rows, s.Polled = 20, 20 }, decisions{0, 4, 96, 4, 4, 0, false, false}},
 		{"other versions", func(s *snapshot) { s.Rows, s.Polled, s.OtherVersions = 90, 90, 90 }, decisions{24, 24, 6, 24, 24, 0, false, false}},

@@ -35,7 +35,8 @@ func (a *attempt) runAfterCommit(tasks ...*task) {
 	}
 }
 
-// runAfterUnknownCommit is runAfterCommit for the messages that may have been committed despite an error.
+// runAfterUnknownCommit calls the functions of cap.AfterCommit for the messages that have succeeded, after a commit that may
+// have taken effect despite its error.
 func (a *attempt) runAfterUnknownCommit() {
 	for i := range a.messages[:a.started.Load()] {
 		if m := &a.messages[i]; m.succeeded() {

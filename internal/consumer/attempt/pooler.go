@@ -127,7 +127,7 @@ func (p *poolerLimit) raise() {
 	}
 }
 
-// begin is TxSlots.begin within the poolerLimit.
+// begin waits until the poolerLimit allows another transaction, and then begins one.
 func (x *inboxTx) begin(ctx context.Context) (storage.Tx, error) {
 	if !x.slots.pooler.enter(ctx) {
 		return nil, context.Cause(ctx)

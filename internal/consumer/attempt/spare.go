@@ -16,12 +16,12 @@ func (p *TxSlots) AllowsSpare() bool {
 	return p.pool.Size() <= 1 || spares == 0 || int(spares+p.regular.Load()) < p.pool.Size()/2
 }
 
-// BeginSpare calls reserve if AllowsSpare. If that reports true, so does BeginSpare, and the worker must
+// BeginSpare calls book if AllowsSpare. If that reports true, so does BeginSpare, and the worker must
 // run its handlers with the returned context and then call EndSpare.
-func (p *TxSlots) BeginSpare(work context.Context, reserve func() bool) (context.Context, bool) {
+func (p *TxSlots) BeginSpare(work context.Context, book func() bool) (context.Context, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.AllowsSpare() || !reserve() {
+	if !p.AllowsSpare() || !book() {
 		return work, false
 	}
 	p.spares.Add(1)

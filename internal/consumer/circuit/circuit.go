@@ -72,15 +72,15 @@ type failures struct {
 
 // opening is the state of an open breaker.
 type opening struct {
-	since    time.Time
-	tick     Tick
-	next     time.Time // of the next scheduled probe
-	interval time.Duration
-	steady   int // see steadyProbes
-	timer    *time.Timer
-	spare    int
-	reserved int            // spare probes for healthy tenants
-	used     map[string]int // by tenant: failures at the opening, plus spare probes
+	since      time.Time
+	tick       Tick
+	next       time.Time // of the next scheduled probe
+	interval   time.Duration
+	steady     int // see steadyProbes
+	timer      *time.Timer
+	spare      int
+	forHealthy int            // spare probes for healthy tenants
+	used       map[string]int // by tenant: failures at the opening, plus spare probes
 }
 
 // New returns a closed breaker. It calls due, on another goroutine, when a probe may start.
@@ -111,26 +111,30 @@ func (b *Breaker) ifOpen(f func(*opening)) {
 // Allows reports whether a message of the tenant may start.
 func (b *Breaker) Allows(tenant string) bool {
 	allows := true
-	b.ifOpen(func(o *opening) { allows = o.hasSpare(tenant) || b.hasReserved(tenant) || !time.Now().Before(o.next) })
+	b.ifOpen(func(o *opening) {
+		allows = o.hasSpare(tenant) || b.hasHealthyProbe(tenant) || !time.Now().Before(o.next)
+	})
 	return allows
 }
 
 // OnlyScheduled reports whether the breaker is open and no tenant can be probed without a wait.
 func (b *Breaker) OnlyScheduled() (only bool) {
-	b.ifOpen(func(o *opening) { only = o.spare == 0 && (o.reserved == 0 || len(b.healthy) == 0) })
+	b.ifOpen(func(o *opening) { only = o.spare == 0 && (o.forHealthy == 0 || len(b.healthy) == 0) })
 	return only
 }
 
 func (o *opening) hasSpare(tenant string) bool { return o.spare > 0 && o.used[tenant] < tenantProbes }
 
-func (b *Breaker) hasReserved(tenant string) bool { return b.open.reserved > 0 && b.healthy[tenant] }
+func (b *Breaker) hasHealthyProbe(tenant string) bool {
+	return b.open.forHealthy > 0 && b.healthy[tenant]
+}
 
 // Probe is the right to make one attempt while a breaker is open.
 type Probe struct {
-	opening  *opening
-	tenant   string
-	interval time.Duration // before the probe; 0 for a spare one
-	reserved bool
+	opening    *opening
+	tenant     string
+	interval   time.Duration // before the probe; 0 for a spare one
+	forHealthy bool
 }
 
 // TakeProbe uses up the probe that Allows has offered. It returns nil if the breaker is closed.
@@ -142,8 +146,8 @@ func (b *Breaker) TakeProbe(tenant string) (p *Probe) {
 			o.used[tenant]++
 			return
 		}
-		if p.reserved = b.hasReserved(tenant); p.reserved {
-			o.reserved--
+		if p.forHealthy = b.hasHealthyProbe(tenant); p.forHealthy {
+			o.forHealthy--
 			delete(b.healthy, tenant)
 			return
 		}
@@ -164,8 +168,8 @@ func (b *Breaker) Return(p *Probe) {
 	b.ifOpen(func(o *opening) {
 		switch {
 		case o != p.opening:
-		case p.reserved:
-			o.reserved++
+		case p.forHealthy:
+			o.forHealthy++
 			b.healthy[p.tenant] = true
 		case p.interval == 0:
 			o.spare++
@@ -304,7 +308,7 @@ func (b *Breaker) openIfFailing() bool {
 	now := time.Now()
 	b.open = &opening{
 		since: now, tick: b.tick, next: now.Add(b.cfg.Interval), interval: b.cfg.Interval,
-		timer: time.AfterFunc(b.cfg.Interval, b.due), spare: spareProbes, reserved: spareProbes, used: byTenant,
+		timer: time.AfterFunc(b.cfg.Interval, b.due), spare: spareProbes, forHealthy: spareProbes, used: byTenant,
 	}
 	if now.Sub(b.closed) < b.cfg.MaxInterval {
 		b.open.steady = steadyProbes

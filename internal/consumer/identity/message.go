@@ -17,7 +17,8 @@ func Message(rec *storage.Record) *transport.Message {
 	return m
 }
 
-// DecodeMessage is Message, with an error if the stored headers are damaged.
+// DecodeMessage returns the message that a row stores. If the stored headers are damaged, it returns the message without
+// them, and an error.
 func DecodeMessage(rec *storage.Record) (*transport.Message, error) {
 	h, err := wire.DecodeHeaders(rec.Headers)
 	if err != nil {

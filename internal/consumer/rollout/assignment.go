@@ -12,24 +12,27 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// The definition has each handler in one subscription, its home. Every receiver stores the handler's rows there, and
+// A release puts the handler "charge" into the shared order "orders". While both releases run, the old receivers would
+// store its rows under the subscriber "charge", and the new ones under "orders". Two rows of one key could then run at once.
+//
+// So the group's definition assigns each handler to one subscription. Every receiver stores the handler's rows there, and
 // they run only there. A row that moves keeps its seq, so any instance can move rows, in any order.
 
-// home is a handler in its subscription.
-type home struct {
+// assignment is a handler with the subscription to which the definition assigns it.
+type assignment struct {
 	*groupdef.Subscription
 
 	handler groupdef.Handler
 }
 
-func (h home) route() *attempt.Route { return new(definedRoute(h.Subscription, h.handler)) }
+func (a assignment) route() *attempt.Route { return new(definedRoute(a.Subscription, a.handler)) }
 
-// homeOf returns the home of a row's handler. A row of a broadcast or a reply serves all of them, so any is its home.
-func (g *Group) homeOf(rec *storage.Record) (_ home, found bool) {
+// assignmentOf returns that of a row's handler. A row of a broadcast or a reply serves all handlers of its topic, so it returns any of those.
+func (g *Group) assignmentOf(rec *storage.Record) (_ assignment, found bool) {
 	d := g.defined()
 	if s := d.Subscription(rec.Subscriber); s != nil {
 		if i := slices.IndexFunc(s.Handlers, func(h groupdef.Handler) bool { return transport.Match(h.Topic, rec.Topic) }); i >= 0 {
-			return home{s, s.Handlers[i]}, true
+			return assignment{s, s.Handlers[i]}, true
 		}
 	}
 	own := g.ro.routeOf(rec)
@@ -41,16 +44,16 @@ func (g *Group) homeOf(rec *storage.Record) (_ home, found bool) {
 			}
 			isOwn := own != nil && own.Matches(rec.Topic) && own.HandlerOf(rec.Topic).Name == h.Name
 			if isOwn || s.Relays && d.Knows(rec.Subscriber) || slices.Contains(d.NamesOf(s, h), rec.Subscriber) {
-				return home{d.Home(h), h}, true
+				return assignment{d.AssignedTo(h), h}, true
 			}
 		}
 	}
-	return home{}, false
+	return assignment{}, false
 }
 
-// sendHome is called for new records. It gives them the subscriber and the key of their home, unless they have that
-// subscriber and no rows are moving there.
-func (g *Group) sendHome(recs []*storage.Record, keysOf func(*storage.Record) orderkey.Keys) {
+// followAssignments is called for new records. It gives them the subscriber and the key of their assigned subscription, unless
+// they have that subscriber and no rows are moving there.
+func (g *Group) followAssignments(recs []*storage.Record, keysOf func(*storage.Record) orderkey.Keys) {
 	d := g.defined()
 	if !d.differs && len(d.Former) == 0 && !d.HasArrivals() {
 		return
@@ -59,7 +62,7 @@ func (g *Group) sendHome(recs []*storage.Record, keysOf func(*storage.Record) or
 		if rec.Subscriber == "" {
 			continue
 		}
-		if to, found := g.homeOf(rec); found && (to.Name != rec.Subscriber || d.arriving[to.Name] && !to.Relays) {
+		if to, found := g.assignmentOf(rec); found && (to.Name != rec.Subscriber || d.arriving[to.Name] && !to.Relays) {
 			rec.Key = keysOf(rec).For(to.route())
 			rec.Subscriber = to.Name
 			rec.Shared = true
@@ -75,7 +78,7 @@ func (g *Group) HasLeft(rec *storage.Record) bool {
 	if !d.differs || d.Subscription(rec.Subscriber).Overlaps(rec.Topic) {
 		return false
 	}
-	_, moved := g.homeOf(rec)
+	_, moved := g.assignmentOf(rec)
 	_, lost := d.lostAt(rec)
 	return moved || lost
 }

@@ -14,9 +14,16 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// After a switch between OrderedWith and Sequential, the rows of one message key have stored keys of different kinds.
-// So a row of a shared order waits for every older one of another kind. That rule reads only the rows, and so is the
-// same on the instances of both releases. Rows that have moved into a sequence count as the oldest.
+// A release switches a shared order from OrderedWith to Sequential. The inbox then has these rows of account 7:
+//
+//	seq 10, key "7"                 a withdrawal, which waits for its retry
+//	seq 11, key "gocap-sequence:0"  the closing of the account
+//
+// Each is the first row of its stored key, so both could start, and the closing would overtake the withdrawal.
+//
+// So a row of a shared order waits for every older row whose key is of another kind; see orderkey.Kind. The seq of the oldest
+// such row is the barrier, here 10. That rule reads only the rows, and so is the same on the instances of both releases.
+// Rows that have moved into a sequence from another subscription count as the oldest.
 
 const (
 	noBarrier = math.MaxInt64

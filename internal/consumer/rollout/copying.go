@@ -16,9 +16,9 @@ import (
 
 var errCopying = errors.New("the earlier messages of a handler that has joined or left an order are still being copied")
 
-// copies reports whether a row must be copied to this home instead of being relabelled.
-func (h home) copies(rec *storage.Record) bool {
-	return rec.Key != "" && slices.Contains(h.Gathering, h.handler.Name)
+// copies reports whether a row must be copied to this subscription instead of being relabelled.
+func (a assignment) copies(rec *storage.Record) bool {
+	return rec.Key != "" && slices.Contains(a.Gathering, a.handler.Name)
 }
 
 // finishCopying copies the remaining rows, the oldest first, and reports whether none is left. It stops at a row that
@@ -33,24 +33,24 @@ func (g *Group) finishCopying(ctx context.Context, lease *engine.Lease, d *defin
 			return false, err
 		}
 		for _, row := range rows {
-			to, found := g.homeOf(row.Record)
+			to, found := g.assignmentOf(row.Record)
 			if !found || to.Name == row.Subscriber || !to.copies(row.Record) {
 				continue
 			}
-			if copied, err := g.copyHome(ctx, lease, row, to); !copied {
+			if copied, err := g.copyToAssigned(ctx, lease, row, to); !copied {
 				return false, err
 			}
 		}
 	}
 	return true, g.changeDefinition(ctx, func(stored *groupdef.Group) {
-		stored.KeepOneHome() // only the mark shows which one it is
+		stored.KeepOneAssignment() // only the mark shows which one it is
 		for i := range stored.Subscriptions {
 			stored.Subscriptions[i].Gathering = nil
 		}
 	})
 }
 
-func (g *Group) copyHome(ctx context.Context, lease *engine.Lease, row *storage.Row, to home) (copied bool, _ error) {
+func (g *Group) copyToAssigned(ctx context.Context, lease *engine.Lease, row *storage.Row, to assignment) (copied bool, _ error) {
 	recs, err := g.ro.acquire(ctx, lease, row)
 	if len(recs) == 0 {
 		return false, err

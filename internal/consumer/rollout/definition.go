@@ -71,7 +71,7 @@ func (g *Group) compare(stored *groupdef.Group) *definition {
 		d.arriving[s.Name] = len(s.Arriving) > 0
 		for _, h := range s.Handlers {
 			d.hasMoves = d.hasMoves || len(stored.SubscribersOf(h.Name, time.Time{})) > 1
-			if isOwn := own != nil && slices.Contains(own.Topics(), h.Topic); !isOwn && stored.Home(h) == s {
+			if isOwn := own != nil && slices.Contains(own.Topics(), h.Topic); !isOwn && stored.AssignedTo(h) == s {
 				d.lacking = append(d.lacking, lackingHandler{relays: s.Relays, route: definedRoute(s, h)})
 			}
 		}
@@ -106,13 +106,13 @@ func definedRoute(s *groupdef.Subscription, h groupdef.Handler) attempt.Route {
 }
 
 // RecordsForOthers returns the unowned rows of a message for the defined subscriptions that own does not cover, after
-// it has sent own to their homes. A faulty message gets only the rows that hold its key, and no failure callback for them.
+// it has given own to their assigned subscriptions. A faulty message gets only the rows that hold its key, and no failure callback for them.
 //
 // A subscription also gets the messages of a topic that it has lost. Otherwise a short absence of the only instance
 // with that topic would make it miss them, or get them behind later ones.
 func (g *Group) RecordsForOthers(message *storage.Record, own []*storage.Record, keys orderkey.Keys) []*storage.Record {
 	d := g.defined()
-	g.sendHome(own, func(*storage.Record) orderkey.Keys { return keys })
+	g.followAssignments(own, func(*storage.Record) orderkey.Keys { return keys })
 	d.keepSequences(own, keys)
 	if len(d.lacking)+len(d.lost) == 0 {
 		return nil

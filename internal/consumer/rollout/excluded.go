@@ -10,7 +10,12 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Instances can give one subscription different topics, so a row with its name may not be for this instance's handler.
+// The subscription "audit" takes order.placed in the old release, and order.* in the new one. During the rollout, a new
+// instance stores an order.cancelled for "audit", and an old instance's poll takes that row. Its handler would decode the
+// cancellation as a placed order.
+//
+// So an instance runs no row whose topic its own subscription lacks. While another instance has that topic, it makes the row
+// unowned again, and due a little later. Once none has it, the row leaves the subscription, so that it no longer blocks its key.
 
 // maxOfferWait bounds the time between two offers of a row to other instances.
 const maxOfferWait = 15 * time.Second
@@ -37,9 +42,9 @@ func (g *Group) PassOn(ctx context.Context, r *engine.Row) {
 // clearAway frees the key of a row whose topic has left its subscription. It reports false if the row is still there.
 func (g *Group) clearAway(ctx context.Context, r *engine.Row) bool {
 	var cleared bool
-	switch _, hasHome := g.homeOf(r.Record); {
-	case hasHome:
-		cleared, _ = g.moveHome(ctx, r.Lease, r.Record)
+	switch _, isAssigned := g.assignmentOf(r.Record); {
+	case isAssigned:
+		cleared, _ = g.moveToAssigned(ctx, r.Lease, r.Record)
 	case r.Key != "" && g.ro.routeOf(r.Record).SharesOrder(): // if its handler returns, later messages will have overtaken it
 		g.ro.EndUnserved(r) //nolint:contextcheck // it logs with the context of the row's lease
 		return true

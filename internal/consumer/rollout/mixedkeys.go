@@ -22,7 +22,7 @@ func (g *Group) BeforeInsert(ctx context.Context, lease *engine.Lease, recs []*s
 	if err := g.ro.readDefinitions(ctx); err != nil {
 		return err
 	}
-	g.sendHome(recs, g.keysOfRow)
+	g.followAssignments(recs, g.keysOfRow)
 	d := g.defined()
 	for _, rec := range recs {
 		if d.arriving[rec.Subscriber] && rec.Key != "" && len(d.Subscription(rec.Subscriber).Gathering) > 0 {

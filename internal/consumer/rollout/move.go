@@ -11,8 +11,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// moveHome relabels those rows in flight whose home is elsewhere, and reports whether that were all.
-func (g *Group) moveHome(ctx context.Context, lease *engine.Lease, recs ...*storage.Record) (all bool, _ error) {
+// moveToAssigned relabels those rows in flight whose handler is assigned to another subscription, and reports whether it has moved all of them.
+func (g *Group) moveToAssigned(ctx context.Context, lease *engine.Lease, recs ...*storage.Record) (all bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.StatementTimeout)
 	defer cancel()
 	if err := g.ro.readDefinitions(ctx); err != nil {
@@ -21,7 +21,7 @@ func (g *Group) moveHome(ctx context.Context, lease *engine.Lease, recs ...*stor
 	var labels []storage.Label
 	var resumed []storage.Outcome
 	for _, rec := range recs {
-		to, found := g.homeOf(rec)
+		to, found := g.assignmentOf(rec)
 		if !found || to.Name == rec.Subscriber || to.copies(rec) {
 			continue
 		}
@@ -52,7 +52,8 @@ func (g *Group) importTargets(rec *storage.Record) []*attempt.Route {
 	return g.matching(rec.Topic)
 }
 
-// admitOrMove is Config.Admit for rows whose subscription may no longer exist.
+// admitOrMove takes rows whose subscription may no longer exist. It starts those that this instance can run, and moves or
+// ends the others.
 func (ro *Rollout) admitOrMove(ctx context.Context, lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
 		g := ro.group(rec.Group)
@@ -61,10 +62,10 @@ func (ro *Rollout) admitOrMove(ctx context.Context, lease *engine.Lease, recs []
 			continue
 		}
 		r := &engine.Row{Record: rec, Lease: lease}
-		_, hasHome := g.homeOf(rec)
+		_, isAssigned := g.assignmentOf(rec)
 		switch targets := g.importTargets(rec); {
-		case hasHome:
-			if moved, _ := g.moveHome(ctx, lease, rec); !moved {
+		case isAssigned:
+			if moved, _ := g.moveToAssigned(ctx, lease, rec); !moved {
 				g.host.Share(ctx, lease, []storage.ID{rec.ID})
 			}
 			ro.cfg.Executor.InFlight.Leave(rec.ID)

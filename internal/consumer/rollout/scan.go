@@ -26,7 +26,7 @@ const (
 // Wake checks the inbox now for rows that can move.
 func (ro *Rollout) Wake() { notify.Signal(ro.wake) }
 
-// moveLoop moves rows to their homes until ctx ends.
+// moveLoop moves rows to their assigned subscriptions until ctx ends.
 func (ro *Rollout) moveLoop(ctx context.Context) {
 	for {
 		lease, err := ro.cfg.Renewer.Wait(ctx)
@@ -159,13 +159,13 @@ func (g *Group) moveFrom(ctx context.Context, lease *engine.Lease, subscriber st
 		}
 		var strays []*storage.Row
 		for _, row := range rows {
-			to, hasHome := g.homeOf(row.Record)
+			to, isAssigned := g.assignmentOf(row.Record)
 			isOverdue := groupdef.IsSetAside(subscriber) && row.DueIn <= 0
 			isImported := len(g.importTargets(row.Record)) > 0
 			switch {
-			case hasHome && to.Name != subscriber:
+			case isAssigned && to.Name != subscriber:
 				strays = append(strays, row)
-			case hasHome || !isOverdue && !isImported:
+			case isAssigned || !isOverdue && !isImported:
 			case row.DueIn > 0 || g.host.Paused() || g.host.Full():
 				complete = complete && g.defined().HasArrivals() // an arrival does not wait for such a row
 			default:
@@ -199,7 +199,7 @@ func (g *Group) moveListed(ctx context.Context, lease *engine.Lease, rows []*sto
 		recs, err := g.ro.acquire(ctx, lease, rows[:n]...)
 		moved := false
 		if len(recs) > 0 {
-			moved, err = g.moveHome(ctx, lease, recs...)
+			moved, err = g.moveToAssigned(ctx, lease, recs...)
 		}
 		for _, rec := range recs {
 			g.ro.cfg.Executor.InFlight.Leave(rec.ID)

@@ -39,7 +39,7 @@ func Warn(ctx context.Context, notes *advice.Notes, msg string, attrs ...slog.At
 // Caller returns the innermost line of the application.
 func (s *Stack) Caller() string { return s.lines()[0] }
 
-// Line is Caller, and reports whether the stack has such a line.
+// Line returns the innermost line of the application, and reports whether the stack has one.
 func (s *Stack) Line() (line string, known bool) {
 	line = s.Caller()
 	return line, line != unknownLine

@@ -46,7 +46,7 @@ func (l *Logger) StepFailed(ctx context.Context, step string, err error, attrs .
 	}
 }
 
-// Error is as Warn, at level Error.
+// Error logs at the level Error, within the logger's limit for the message and key.
 func (l *Logger) Error(ctx context.Context, msg, key string, attrs ...slog.Attr) {
 	l.log(ctx, slog.LevelError, msg, key, attrs)
 }

@@ -112,7 +112,7 @@ func DecodesItself(t reflect.Type) bool {
 	return hasDecoder && t != reflect.TypeFor[jsonv1.Number]()
 }
 
-// EncodesItself is like DecodesItself, for encoding.
+// EncodesItself reports whether JSON encodes t with a method of t. That does not include json.Number.
 func EncodesItself(t reflect.Type) bool {
 	return hasEncoder(reflect.PointerTo(t)) && t != reflect.TypeFor[jsonv1.Number]()
 }

@@ -33,7 +33,7 @@ func (d *Decrypter) Decrypt(ctx context.Context, m *transport.Message) error {
 	return err
 }
 
-// Await is Decrypt for a caller that can wait. It waits out an outage of the key source, until ctx ends.
+// Await decrypts a message. During an outage of the key source, it tries again every second until ctx ends.
 func (d *Decrypter) Await(ctx context.Context, m *transport.Message) error {
 	for {
 		if err := d.Decrypt(ctx, m); !errors.Is(err, encryption.ErrUnavailable) || !backoff.Sleep(ctx, time.Second) {

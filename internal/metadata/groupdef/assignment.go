@@ -30,37 +30,38 @@ func (h Handler) Is(other Handler) bool {
 
 func (s *Subscription) has(h Handler) bool { return slices.ContainsFunc(s.Handlers, h.Is) }
 
-// Home returns the subscription that has a handler, or nil. In data of format 13, there can be several. It is then
+// AssignedTo returns the subscription that has a handler, or nil. In data of format 13, there can be several. It is then
 // the one with the handler's oldest rows.
-func (g *Group) Home(h Handler) (home *Subscription) {
+func (g *Group) AssignedTo(h Handler) (assigned *Subscription) {
 	for i := range g.Subscriptions {
 		s := &g.Subscriptions[i]
-		if s.has(h) && (home == nil || slices.Contains(s.Gathering, h.Name) || home.onlyAwaits(h) && !s.onlyAwaits(h)) {
-			home = s
+		if s.has(h) && (assigned == nil || slices.Contains(s.Gathering, h.Name) || assigned.onlyAwaits(h) && !s.onlyAwaits(h)) {
+			assigned = s
 		}
 	}
-	return home
+	return assigned
 }
 
 func (s *Subscription) onlyAwaits(h Handler) bool {
 	return slices.Contains(s.Arriving, h.Name) && !slices.Contains(s.Gathering, h.Name)
 }
 
-// KeepOneHome takes each handler away from all subscriptions but its home.
-func (g *Group) KeepOneHome() {
+// KeepOneAssignment takes each handler away from all subscriptions but the one that AssignedTo returns.
+func (g *Group) KeepOneAssignment() {
 	for i := range g.Subscriptions {
 		s := &g.Subscriptions[i]
 		for _, h := range slices.Clone(s.Handlers) {
-			if home := g.Home(h); home != s {
+			if assigned := g.AssignedTo(h); assigned != s {
 				g.takeAway(s, h)
-				g.Await(home.Name, h.Name)
+				g.Await(assigned.Name, h.Name)
 			}
 		}
 	}
 	g.dropEmpty()
 }
 
-// Claim is Add, and first takes the handlers from the other subscriptions in which no running instance has them.
+// Claim adds a subscription to the group. It first takes its handlers from the other subscriptions in which no running
+// instance has them.
 func (g *Group) Claim(declared Subscription, running []Subscription) {
 	for i := range g.Subscriptions {
 		s := &g.Subscriptions[i]

@@ -54,13 +54,13 @@ func (c *Catalog) Latest() Groups { return c.latest.Load().groups }
 // Removals returns the marks as of the last read.
 func (c *Catalog) Removals() Removals { return c.latest.Load().removals }
 
-// Drops is Removals.Drops as of the last read.
+// Drops reports whether, as of the last read, an operator has removed the last subscription of a group that took a topic.
 func (c *Catalog) Drops(group, topic string) bool {
 	s := c.latest.Load()
 	return s.removals.Drops(s.groups.Of(group), topic)
 }
 
-// HasEnded is Removals.HasEnded as of the last read.
+// HasEnded reports whether, as of the last read, an operator has removed the last handler of a row.
 func (c *Catalog) HasEnded(row *storage.Record) bool {
 	s := c.latest.Load()
 	return s.removals.HasEnded(s.groups.Of(row.Group), row.Subscriber, row.Topic)

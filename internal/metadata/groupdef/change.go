@@ -41,7 +41,8 @@ func (g *Group) Add(declared Subscription) {
 	}
 }
 
-// Adopt is Add, after which the subscription also has the declared settings and names of handlers.
+// Adopt adds a subscription to the group, and gives it the declared settings and names of handlers. A Start calls it, so
+// that the newest program decides those.
 func (g *Group) Adopt(declared Subscription) {
 	g.Add(declared)
 	s := g.Subscription(declared.Name)

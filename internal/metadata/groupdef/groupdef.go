@@ -1,6 +1,6 @@
 // Package groupdef stores which subscriptions each group has. A message becomes one row for each matching
 // subscription of its group's definition, whichever instance receives it. Only a conditional write changes a
-// definition, and only an operator removes a subscription. Each handler is in one subscription, its home.
+// definition, and only an operator removes a subscription. Each handler is assigned to one subscription.
 //
 // The types of this file are part of the stored format.
 package groupdef

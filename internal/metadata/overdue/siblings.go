@@ -19,7 +19,8 @@ const (
 	newestRows = 200
 )
 
-// BySubscription is storage.Inspector.WaitingBySubscription without the rows that wait for a sibling.
+// BySubscription returns how long the due rows of each subscription have waited. It leaves out the rows that wait for a
+// sibling, which are not late.
 func BySubscription(ctx context.Context, store storage.Storage, version string) ([]storage.SubscriptionWaiting, error) {
 	return newInbox(ctx, store, version).bySubscription(ctx, nil)
 }

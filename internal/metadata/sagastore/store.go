@@ -54,7 +54,7 @@ func (s Store) Get(ctx context.Context, name, id string) (*sagastate.Saga, error
 	return found[0], nil
 }
 
-// Lock is Get, and locks the saga until tx ends.
+// Lock reads a saga, and locks it until tx ends. It returns sagastate.ErrNotFound if there is none.
 func (s Store) Lock(ctx context.Context, tx storage.Tx, name, id string) (*sagastate.Saga, error) {
 	content, err := s.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})
 	if err != nil {

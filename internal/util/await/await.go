@@ -20,7 +20,7 @@ func Done(ctx context.Context, grace time.Duration, f func()) bool {
 	}
 }
 
-// Within is Done for a call that has no context.
+// Within runs f, and reports whether it has returned within limit. If it has not, it continues in the background.
 func Within(limit time.Duration, f func()) bool { return closesWithin(limit, start(f)) }
 
 func start(f func()) <-chan struct{} {
@@ -51,7 +51,8 @@ func Value[T any](ctx context.Context, grace time.Duration, f func() (T, error))
 	return value, err
 }
 
-// Error is Value for a function without a result.
+// Error runs f and returns its error. If f has not returned by the time grace has passed after the end of ctx, it returns
+// the context's error.
 func Error(ctx context.Context, grace time.Duration, f func() error) error {
 	_, err := Value(ctx, grace, func() (struct{}, error) { return struct{}{}, f() })
 	return err

@@ -72,7 +72,7 @@ func (s *step) parts(a, b []string) []Part {
 	return parts
 }
 
-// Summary is Diff for display. It shortens long unchanged text.
+// Summary returns the differences between two texts for display, with long unchanged text shortened.
 func Summary(from, to string) []Part {
 	parts := Diff(from, to)
 	for i, p := range parts {

@@ -47,8 +47,8 @@ func (k *keeper) wrapResolver() (bool, error) {
 	)
 }
 
-// correctChoice is keepOnHandle for the callback of queries, which dbresolver's clauses also call. The session
-// may then still get another context, so it refuses nothing yet.
+// correctChoice returns a query to the pool that follows the context, after a plugin such as dbresolver has chosen another.
+// The session may still get another context, so it refuses nothing yet.
 func (k *keeper) correctChoice(db *gorm.DB) {
 	handle := handleOf(db)
 	if handle == nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/capbus/gocap/storage/internal/gormctx"
 )
 
-// Open is gorm.Open with the callbacks of gormctx. Unless cfg has a logger, it uses gorm's default one without parameters.
+// Open opens a gorm database, and registers the callbacks of gormctx. Unless cfg has a logger, it uses gorm's default one
+// without parameters.
 func Open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {
 	db, err := open(dialector, cfg)
 	if err != nil {

@@ -118,7 +118,7 @@ func (a *Auditor) Settings(risks ...string) []string {
 	return risks
 }
 
-// Setting is Settings for one risk with its details.
+// Setting marks a risk as a standing setting with these details, and returns the risk.
 func (a *Auditor) Setting(risk string, details transport.Setting) string {
 	a.settings.Store(risk, details)
 	return risk

@@ -101,7 +101,7 @@ func Headers(m *transport.Message) map[string]string {
 	return headers
 }
 
-// HeadersForCAP is Headers with the prefix in the topic. .NET CAP finds a subscription by that
+// HeadersForCAP returns the headers to send to .NET CAP, with the prefix in the topic. CAP finds a subscription by that
 // header, and has no prefix but TopicNamePrefix, which is part of it.
 func HeadersForCAP(m *transport.Message, prefix string) map[string]string {
 	prefixed := *m

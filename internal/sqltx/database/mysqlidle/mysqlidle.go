@@ -47,7 +47,8 @@ func Limit(ctx context.Context, conn *sql.Conn, giveBack GiveBack, d time.Durati
 	}, nil
 }
 
-// Borrow is Limit for a connection of the pool. It gets past broken idle connections, as the pool's own methods do.
+// Borrow takes a connection from the pool, and lowers the time for which it may be idle to d. It gets past broken idle
+// connections, as the pool's own methods do.
 func Borrow(ctx context.Context, pool *sql.DB, d time.Duration) (*sql.Conn, GiveBack, error) {
 	for retries := pool.Stats().Idle + 2; ; retries-- {
 		conn, err := pool.Conn(ctx)

@@ -141,7 +141,7 @@ func (p *Prober) ReportsOpen(ctx context.Context, tx Execer) bool {
 	return p.status(context.WithoutCancel(ctx), tx)&statusInTx != 0
 }
 
-// ReportsAutocommit is ReportsOpen for autocommit.
+// ReportsAutocommit reports whether the driver's status shows that autocommit is on. It takes no round trip.
 func (p *Prober) ReportsAutocommit(ctx context.Context, tx Execer) bool {
 	return p.status(ctx, tx)&statusAutocommit != 0
 }

@@ -100,8 +100,7 @@ func misplacedPassword(conn *pgx.ConnConfig) bool {
 	})
 }
 
-// Connector is New for a parsed DSN. Like gorm's driver, it reads timestamp columns in the
-// DSN's time zone.
+// Connector returns the connector for a parsed DSN. Like gorm's driver, it reads timestamp columns in the DSN's time zone.
 func (c Config) Connector(trace func(next pgx.QueryTracer) pgx.QueryTracer) *Connector {
 	connector := New(c.ConnConfig, trace)
 	connector.parsed = c

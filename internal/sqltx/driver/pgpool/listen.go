@@ -12,7 +12,8 @@ import (
 // listening is the key of a context value that marks the connection of a listener.
 type listening struct{}
 
-// Listen is pglisten.Run on a connection outside the pool.
+// Listen opens a connection outside the pool, and calls notified for each notification on a channel, until ctx ends or the
+// connection fails.
 func (c *Connector) Listen(ctx context.Context, channel string, notified func()) error {
 	opened, err := c.Connect(context.WithValue(ctx, listening{}, true))
 	if err != nil {

@@ -38,7 +38,7 @@ type Class uint8
 const (
 	Handler   Class = iota // an inbox transaction
 	Request                // JoinTx or InTx
-	Heartbeat              // the reserved connection of a further store
+	Heartbeat              // the dedicated connection of a further store
 	excess                 // a Request that has entered beyond the limit
 	classes
 )
@@ -97,7 +97,7 @@ func (s *Slots) Counts(c Class) (taken, waiting int) {
 	return s.taken[c], len(s.waiting[c])
 }
 
-// TryEnter is Enter without a wait.
+// TryEnter takes a slot for a transaction if one is free and nobody of the class waits. It does not wait.
 func (s *Slots) TryEnter(c Class) (Ticket, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -23,7 +23,7 @@ type Pool struct {
 // NewPool takes a pointer that identifies the pool, and a function that describes it.
 func NewPool(identity any, usage func() Usage) Pool { return Pool{identity: identity, usage: usage} }
 
-// SQLPool is NewPool for database/sql.
+// SQLPool returns the Pool that reads its usage from a pool of database/sql.
 func SQLPool(db *sql.DB) Pool {
 	return NewPool(db, func() Usage {
 		stats := db.Stats()

@@ -33,16 +33,16 @@ type Conn interface {
 	Close() error
 }
 
-// Reserver is a pool that chooses the connection for each statement.
-type Reserver interface {
-	// Reserve returns the connection for a statement and those after it. It returns nil if the statement
+// Pinner is a pool that chooses the connection for each statement.
+type Pinner interface {
+	// Pin returns the connection for a statement and those after it. It returns nil if the statement
 	// leaves no state in a connection, and should run on the pool.
-	Reserve(ctx context.Context, query string) (Conn, error)
+	Pin(ctx context.Context, query string) (Conn, error)
 }
 
 // Backend is the real pool.
 type Backend struct {
-	// Pool supports DB.Conn if it is a *sql.DB or a Reserver.
+	// Pool supports DB.Conn if it is a *sql.DB or a Pinner.
 	Pool  Runner
 	Begin func(ctx context.Context, opts *sql.TxOptions) (Tx, error)
 	// Syntax is that of the database.

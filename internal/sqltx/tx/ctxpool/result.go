@@ -11,7 +11,7 @@ type copiedResult struct {
 func (r copiedResult) LastInsertId() (int64, error) { return r.id, r.idErr }
 func (r copiedResult) RowsAffected() (int64, error) { return r.rows, r.rowsErr }
 
-// copyResult reads a result while its real connection is still reserved. The result's methods lock that
+// copyResult reads a result while its real connection is still pinned. The result's methods lock that
 // connection, whose next statement may wait for a transaction of the caller.
 func copyResult(result sql.Result) (copied sql.Result) {
 	defer func() {

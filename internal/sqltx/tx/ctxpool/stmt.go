@@ -49,7 +49,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		if on, ok := scope.Conn.(Runner); ok {
 			err = scope.Run(ctx, func(ctx context.Context, _ *txsession.Session) error { return prepare(ctx, on) })
 		}
-	case plain || c.tx != nil || c.reserved != nil:
+	case plain || c.tx != nil || c.pinned != nil:
 		err = c.direct(ctx, query, func(on Runner) error { return prepare(ctx, on) })
 	default:
 		err = prepare(ctx, c.backend.Pool)

@@ -47,7 +47,7 @@ func (m MetadataSQL) List(q storage.EntryQuery) Query {
 		` AND (expires_at IS NULL OR expires_at > ` + m.Now() + `) ORDER BY name DESC LIMIT ` + m.Add(q.Limit, "bigint"))
 }
 
-// Find is List for the given names. It repeats the last one up to a power of two, so that the
+// Find selects the unexpired entries with the given names. It repeats the last name up to a power of two, so that the
 // database prepares only a few different statements.
 func (m MetadataSQL) Find(kind string, names []string) Query {
 	where, list := `kind = `+m.bytes(kind), make([]string, 1<<bits.Len(uint(len(names))-1))
@@ -64,7 +64,7 @@ func (m MetadataSQL) Purge(limit int) Query {
 	return m.Query(`DELETE` + expired + ` AND (kind, name) IN (SELECT kind, name` + expired + ` LIMIT ` + m.Add(limit, "bigint") + `)`)
 }
 
-// PurgeOldest is Purge in the syntax of MySQL.
+// PurgeOldest deletes up to limit expired entries, in the syntax of MySQL.
 func (m MetadataSQL) PurgeOldest(limit int) Query {
 	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now() + ` ORDER BY expires_at LIMIT ` + m.Add(limit, "bigint"))
 }

@@ -2,7 +2,7 @@ package dialect
 
 import "github.com/capbus/gocap/storage"
 
-// Failed is Received for the rows that have failed permanently or are held, and are not erased.
+// Failed selects those of the message ids whose rows in a scope have failed permanently or are held, and are not erased.
 func (o OperatorSQL) Failed(scope storage.InboxScope, messageIDs []string) Query {
 	q := o.Received(scope, messageIDs)
 	q.Text += ` AND ` + Unindexed(o.stateIs(storage.StateFailed)+` AND headers <> `+o.erasedContent())

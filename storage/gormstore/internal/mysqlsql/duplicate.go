@@ -28,10 +28,10 @@ func (d *mysql) AvoidsDuplicates(ctx context.Context, tx storage.Execer) (bool, 
 // placeholderTopic names the rows of leavePlaceholder.
 const placeholderTopic = "gocap.placeholder"
 
-// InsertReserved inserts and deletes a placeholder, and gives its seq to the first record. InnoDB
+// InsertAfterPlaceholder inserts and deletes a placeholder, and gives its seq to the first record. InnoDB
 // then reuses the deleted entry. Undoing that removes nothing from the table, and so locks no gap.
 // Unlike an UPDATE of the placeholder, this needs only the privileges of a publisher.
-func (d *mysql) InsertReserved(ctx context.Context, tx storage.Execer, recs []*storage.Record) (dialect.Query, error) {
+func (d *mysql) InsertAfterPlaceholder(ctx context.Context, tx storage.Execer, recs []*storage.Record) (dialect.Query, error) {
 	// A duplicate locks the gap before its id, so placeholders sort after the ids of messages.
 	id, unique := storage.ID{0xff, 0xff}, ids.New()
 	copy(id[2:], unique[:])

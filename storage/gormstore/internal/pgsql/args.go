@@ -87,8 +87,8 @@ func (d *postgres) idIn(a *pgArgs, ids []storage.ID) string {
 	return `id = ANY(` + list + `) AND (` + list + ` IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)`
 }
 
-// idAmong is idIn, but avoids the array for a single id, so that a handler's transaction can
-// reuse its plan.
+// idAmong returns the condition for rows with one of the ids. It avoids an array for a single id, so that a handler's
+// transaction can reuse its plan.
 func (d *postgres) idAmong(a *pgArgs, ids []storage.ID) string {
 	if len(ids) == 1 {
 		return `id = ` + a.add(ids[0].String(), "uuid") + preferIndex(`seq`)

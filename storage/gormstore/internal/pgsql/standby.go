@@ -24,8 +24,8 @@ func (d *postgres) afterBarrier(a *pgArgs, member int64, value string) string {
 		` WHERE number = ` + a.add(member, "bigint") + ` FOR KEY SHARE) IS NOT FALSE THEN ` + value + ` END`
 }
 
-// changedOrBarrier is pgChanged, with a barrier if no row has changed. That may be the repeat of a write whose
-// commit the standby lacks.
+// changedOrBarrier returns a statement that makes a change and selects the changed ids. If no row has changed, it waits for
+// the standby all the same, because this may be the repeat of a write whose commit the standby lacks.
 func (d *postgres) changedOrBarrier(a *pgArgs, member int64, change string) string {
 	return `WITH changed AS (` + change + `) SELECT coalesce(string_agg(uuid_send(id), ''::bytea), ` +
 		d.afterBarrier(a, member, `''::bytea`) + `) FROM changed`
