@@ -15,20 +15,24 @@ type defaultState struct {
 	bus     *Bus
 	stopped bool
 	chosen  bool // by SetDefault
+	// outlived means that another bus on its registry was running when it stopped.
+	outlived bool
 }
 
 // ambiguous reports whether only the order of the calls of New has preferred the bus to another that runs.
 // A message would then go to an outbox that its publisher may not have meant.
 func (s *defaultState) ambiguous() bool {
-	registry := s.bus.opts.Registry
-	return !s.chosen && hidden.Of(registry).Shared(registry)
+	return !s.chosen && (s.outlived || s.bus.registryUsers() > 1)
 }
+
+func (b *Bus) registryUsers() int { return hidden.Of(b.opts.Registry).Users(b.opts.Registry) }
 
 // Default returns the bus that package functions use outside a handler, or nil. New
 // sets it if there is none and Options.Registry is nil. After that bus's Stop, Default returns nil,
 // but the package functions still write to its outbox until New or SetDefault replaces it.
 //
 // While several buses without an Options.Registry run, there is no default bus unless SetDefault has chosen one.
+// That remains so if the first of them stops before the others.
 func Default() *Bus {
 	if s := defaultBus.Load(); s != nil && !s.stopped && !s.ambiguous() {
 		return s.bus
@@ -52,8 +56,11 @@ func (b *Bus) offer() {
 		if s != nil && !s.stopped {
 			return
 		}
-		chosenBeforeStop := s != nil && s.bus == b && s.chosen
-		if defaultBus.CompareAndSwap(s, &defaultState{bus: b, chosen: chosenBeforeStop}) {
+		wasChosen := s != nil && s.chosen
+		if wasChosen && s.bus != b && s.bus.byDefault && b.hasRun {
+			return // the choice between two buses outlasts their restarts, in any order
+		}
+		if defaultBus.CompareAndSwap(s, &defaultState{bus: b, chosen: wasChosen && s.bus == b}) {
 			return
 		}
 	}
@@ -68,8 +75,9 @@ func (b *Bus) withdraw() {
 
 // retire is called when the bus has stopped.
 func (b *Bus) retire() {
-	if s := defaultBus.Load(); s != nil && s.bus == b {
-		defaultBus.CompareAndSwap(s, &defaultState{bus: b, stopped: true, chosen: s.chosen})
+	if s := defaultBus.Load(); s != nil && s.bus == b && !s.stopped {
+		outlived := b.hasRun && b.registryUsers() > 0
+		defaultBus.CompareAndSwap(s, &defaultState{bus: b, stopped: true, chosen: s.chosen, outlived: outlived})
 	}
 }
 

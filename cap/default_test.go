@@ -100,3 +100,30 @@ func TestSetDefaultChoosesBetweenTwoBuses(t *testing.T) { //nolint:paralleltest 
 		wantDefaultOutbox(t, second)
 	})
 }
+
+func TestChosenBusSurvivesARestartOfBoth(t *testing.T) { //nolint:paralleltest // the default registry and bus are global
+	withEmptyDefaults(t, func(t *testing.T) {
+		t.Helper()
+		other, chosen := startOnDefaultRegistry(t), startOnDefaultRegistry(t)
+		cap.SetDefault(chosen.Bus)
+		for _, step := range []func(context.Context) error{chosen.Stop, other.Stop, other.Start, chosen.Start} {
+			testrig.MustDo(t, step(t.Context()))
+			wantDefaultOutbox(t, chosen)
+		}
+
+		testrig.MustDo(t, errors.Join(chosen.Stop(t.Context()), other.Stop(t.Context())))
+		wantDefaultOutbox(t, startOnDefaultRegistry(t)) // a new bus still replaces a stopped one
+	})
+}
+
+func TestStoppedBusIsNoDefaultWhileTheOtherRuns(t *testing.T) { //nolint:paralleltest // the default registry and bus are global
+	withEmptyDefaults(t, func(t *testing.T) {
+		t.Helper()
+		first := startOnDefaultRegistry(t)
+		startOnDefaultRegistry(t)
+		testrig.MustDo(t, first.Stop(t.Context()))
+		if err := cap.Publish(t.Context(), cap.NoTx, "note", "text"); !errors.Is(err, cap.ErrNoBus) {
+			t.Errorf("got %v, want ErrNoBus", err)
+		}
+	})
+}

@@ -37,7 +37,7 @@ type (
 type severalBusesError struct{}
 
 func (severalBusesError) Error() string {
-	return "no default bus: several buses without an Options.Registry are running; call the method of a *cap.Bus, or choose one with cap.SetDefault"
+	return "no default bus: several buses without an Options.Registry have started; call the method of a *cap.Bus, or choose one with cap.SetDefault"
 }
 
 func (severalBusesError) Is(target error) bool { return target == ErrNoBus }

@@ -21,8 +21,8 @@ func (libraryAccess) Use(r *Registry) (subs []Subscription, release func(), err 
 	return r.use()
 }
 
-// Shared reports whether several buses serve r.
-func (libraryAccess) Shared(r *Registry) bool { return r.users.Load() > 1 }
+// Users returns the number of buses that serve r.
+func (libraryAccess) Users(r *Registry) int { return int(r.users.Load()) }
 
 // Available returns the subscriptions that Use would return now. There are none while a bus serves r.
 func (libraryAccess) Available(r *Registry) []Subscription {
