@@ -99,6 +99,9 @@ func (s *shaper) structShape(t reflect.Type, path string, parents []reflect.Type
 		if name == "-" {
 			continue
 		}
+		if !f.IsExported() && isProtobuf(t) {
+			return "", fmt.Errorf("%s is a message of Protobuf; %s", t, wrapProtobuf)
+		}
 		if !f.IsExported() && !f.Anonymous {
 			errs = append(errs, fmt.Errorf("field %s of %s would be lost between steps; export it, or tag it `json:\"-\"`", f.Name, t))
 			continue

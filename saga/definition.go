@@ -123,8 +123,7 @@ func applying[D, R any](keep func(*D, R)) func(*D, []byte) error {
 		if len(encoded) == 0 {
 			return errors.New("the reply has no result; use saga.ParticipantWithResult")
 		}
-		var result R
-		err := transport.JSON.Decode(encoded, &result)
+		result, err := decodeReceived[R](encoded)
 		if err == nil {
 			keep(data, result)
 		}
@@ -170,7 +169,7 @@ func (d Definition[D]) Validate() error { return errors.Join(d.validateSteps(), 
 func (d Definition[D]) validateTypes() error {
 	var errs []error
 	check := func(what string, t reflect.Type, stored bool) {
-		if err := (fieldChecker{stored, map[reflect.Type]bool{}}).check(t); err != nil {
+		if err := cmp.Or(checkProtobuf(t), fieldChecker{stored, map[reflect.Type]bool{}}.check(t)); err != nil {
 			errs = append(errs, fmt.Errorf("saga %s: %s: %w", d.Name, what, err))
 		}
 	}
