@@ -55,7 +55,7 @@ func TestRemovalOfAGroupNamesItsQueueAndLeavesNothing(t *testing.T) {
 		s.get("map", "retired")
 
 		advice := []string{"The queue legacy-orders stays", "keeps filling", "brokerctl delete legacy-orders", "OptionalTopics"}
-		page := s.get("confirm?action=remove-subscription&group=retired&subscriber=parcel.sent", append(advice, `id="count">1<`)...)
+		page := s.get("confirm?action=remove-subscription&group=retired&subscriber=parcel.sent", append(advice, `id="count">1<`, "--keep-queue")...)
 		s.open(http.MethodPost, s.find(page, "apply?action=remove-subscription"), advice...)
 		time.Sleep(10 * time.Minute)
 		s.get(s.find(s.get("audit"), "change?"), append(advice, "Subscription removed")...)

@@ -30,7 +30,7 @@ func sourceOf(g *groupdef.Group) string { return g.Name + "." + g.Version }
 func (o *Operator) describeRemoval(ctx context.Context, p *removalPlan, instances []Instance) (Removed, error) {
 	r := Removed{SubscriptionID: p.id, Topics: p.topics(), OnlyTopics: !p.endsSubscription()}
 	for _, g := range p.after {
-		if len(g.Subscriptions) > 0 {
+		if len(g.Subscriptions) > 0 || p.keepsQueue {
 			continue
 		}
 		queue, err := metadata.FindGroupQueue(ctx, o.store, sourceOf(g))

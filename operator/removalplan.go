@@ -18,19 +18,21 @@ type removalPlan struct {
 	byName bool
 	// byTopic is set if it may also be a topic that another subscription has lost.
 	byTopic bool
+	// keepsQueue is RemoveOptions.KeepQueue.
+	keepsQueue bool
 	// after has the definitions that the removal changes, as they will be, and others has the rest.
 	after, others []*groupdef.Group
 }
 
 // planRemoval writes nothing.
-func (o *Operator) planRemoval(ctx context.Context, id SubscriptionID, instances []Instance) (*removalPlan, error) {
+func (o *Operator) planRemoval(ctx context.Context, id SubscriptionID, opts RemoveOptions, instances []Instance) (*removalPlan, error) {
 	d, err := o.readDefinitions(ctx)
 	if err != nil {
 		return nil, err
 	}
 	versions := d.of(id.Group)
 	isDefined := slices.ContainsFunc(versions, func(g *groupdef.Group) bool { return g.Defines(id.Subscriber) })
-	p := &removalPlan{id: id, byName: !anyHas(instances, id)}
+	p := &removalPlan{id: id, byName: !anyHas(instances, id), keepsQueue: opts.KeepQueue}
 	p.byTopic = !p.byName || !isDefined
 	for _, g := range d.groups {
 		if after := g.Clone(); g.Name == id.Group && len(p.apply(after)) > 0 {
@@ -49,6 +51,9 @@ func (o *Operator) planRemoval(ctx context.Context, id SubscriptionID, instances
 func (p *removalPlan) apply(g *groupdef.Group) []groupdef.Former {
 	if p.byName {
 		g.Remove(p.id.Subscriber)
+	}
+	if p.keepsQueue {
+		g.Unneeded = nil
 	}
 	return p.ended(g)
 }

@@ -60,6 +60,9 @@ func anyHas(instances []Instance, id SubscriptionID) bool {
 type RemoveOptions struct {
 	// DryRun changes nothing, and reports what would be done. It counts up to MostCounted messages. Defaults to false.
 	DryRun bool
+	// KeepQueue leaves the group's queue bound after its last subscription. Set it if a service with other tables has
+	// taken over the group, or that service gets no more messages. Defaults to false.
+	KeepQueue bool
 	// Progress is as in Bulk.
 	Progress Progress
 }
@@ -94,8 +97,8 @@ type Removed struct {
 // and those that wait are given up. If it is deployed again, it gets the messages from that Start on.
 // id.Subscriber may also be a handler that a shared order has lost, or a topic that a subscription has lost.
 //
-// The broker is not changed while the group has other subscriptions. After the last one, see Removed.Queues.
-// After an error, call it again.
+// The broker is not changed while the group has other subscriptions. After the last one, see Removed.Queues
+// and RemoveOptions.KeepQueue. After an error, call it again.
 //
 // It can fail with ErrInvalid, ErrNoSuchSubscription or ErrSubscriptionRuns.
 func (o *Operator) RemoveSubscription(ctx context.Context, id SubscriptionID, opts RemoveOptions) (r Removal, err error) {
@@ -105,7 +108,7 @@ func (o *Operator) RemoveSubscription(ctx context.Context, id SubscriptionID, op
 	var p *removalPlan
 	instances, err := o.instances.All(ctx)
 	if err == nil {
-		p, err = o.planRemoval(ctx, id, instances)
+		p, err = o.planRemoval(ctx, id, opts, instances)
 	}
 	if err == nil {
 		r.Removed, err = o.describeRemoval(ctx, p, instances)

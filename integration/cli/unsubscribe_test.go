@@ -42,3 +42,24 @@ func TestSubscriptionWithoutAnInstanceIsRemoved(t *testing.T) {
 		})
 	}
 }
+
+func TestGroupThatHasMovedIsRemovedWithoutItsQueue(t *testing.T) {
+	t.Parallel()
+	var handled harness.Journal
+	s := startService(t, "sqlite", newQueue(), harness.Subscribe("placed", handled.Handle))
+	opts := s.bus.Options()
+	opts.Registry = &subscribe.Registry{}
+	opts.Subscriptions = []subscribe.Subscription{harness.Subscribe("paid", handled.Handle, subscribe.Group("moved"))}
+	worker, err := cap.New(opts)
+	harness.Must(t, err)
+	harness.Must(t, worker.Start(t.Context()))
+	harness.Stop(t, worker)
+
+	s.run(0, "doctor").has("--keep-queue if another service has taken it over")
+	if left := decode[operator.Removal](s.run(0, "unsubscribe moved paid --dry-run --json")); len(left.Queues)+len(left.Unbound) == 0 {
+		t.Errorf("without the flag: %+v", left.Removed)
+	}
+	if left := decode[operator.Removal](s.run(0, "unsubscribe moved paid --keep-queue --yes --json")); len(left.Queues)+len(left.Unbound) > 0 {
+		t.Errorf("with the flag: %+v", left.Removed)
+	}
+}

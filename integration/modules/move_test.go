@@ -58,17 +58,19 @@ func TestModulesMoveOutWithoutALossOrARepeat(t *testing.T) {
 			s.drainAndStop("billing")
 			s.billing = s.moveOut("billing", shop.Billing, "billing.charges")
 			s.start(s.shop, s.broker.connect(), shop.Orders, shop.Shipping)
-			s.unsubscribe(operator.SubscriptionID{Group: "billing", Subscriber: "order.placed"})
+			s.unsubscribe("billing", "order.placed")
 			s.sendDelayedOrder("delayed")
 			s.placeOrders()
 
 			s.drainAndStop("shipping")
 			s.shipping = s.moveOut("shipping", shop.Shipping, "shipping.parcels")
 			s.start(s.shop, s.broker.connect(), shop.Orders)
+			s.unsubscribe("shipping", "order.placed", "order.paid")
 			s.placeOrders()
 
 			s.awaitOrders()
 			s.wantOneEffectEach()
+			s.wantNothingToReport()
 		})
 	}
 }
@@ -173,13 +175,16 @@ func (s *system) moveOut(name string, module shop.Module, table string) *service
 	return svc
 }
 
-// unsubscribe removes a subscription from the shop's tables, and waits until the shop has dealt with the
+// unsubscribe removes a group's subscriptions from the shop's tables, and waits until the shop has dealt with the
 // group's bindings. It must leave those of the new service alone.
-func (s *system) unsubscribe(id operator.SubscriptionID) {
+func (s *system) unsubscribe(group string, names ...string) {
 	s.t.Helper()
-	removal, err := s.operator(s.shop).RemoveSubscription(s.t.Context(), id, operator.RemoveOptions{})
-	if err != nil || removal.Done != 0 || len(removal.Queues) != 0 {
-		s.t.Fatalf("the removal must neither give up a message nor name a queue to delete: %+v, %v", removal, err)
+	for _, name := range names {
+		id := operator.SubscriptionID{Group: group, Subscriber: name}
+		removal, err := s.operator(s.shop).RemoveSubscription(s.t.Context(), id, operator.RemoveOptions{KeepQueue: true})
+		if err != nil || removal.Done != 0 || len(removal.Queues) != 0 {
+			s.t.Fatalf("the removal must neither give up a message nor name a queue to delete: %+v, %v", removal, err)
+		}
 	}
 	testwait.Eventually(s.t, "the shop has dealt with the bindings", func() bool {
 		groups, err := groupdef.All(s.t.Context(), s.shop.store)
@@ -193,4 +198,18 @@ func (s *system) wantOneEffectEach() {
 	harness.SameElements(s.t, harness.Strings(s.t, s.shop.store.DB(), "SELECT id FROM orders.orders WHERE paid_cents = ?", cents), s.placed)
 	harness.SameElements(s.t, harness.Strings(s.t, s.billing.store.DB(), "SELECT order_id FROM billing.charges"), s.placed)
 	harness.SameElements(s.t, harness.Strings(s.t, s.shipping.store.DB(), "SELECT order_id FROM shipping.parcels"), s.placed)
+}
+
+// wantNothingToReport checks that the move leaves an operator nothing to do.
+func (s *system) wantNothingToReport() {
+	s.t.Helper()
+	for _, svc := range []*service{s.shop, s.billing, s.shipping} {
+		stats, err := s.operator(svc).Stats(s.t.Context())
+		harness.Must(s.t, err)
+		unserved, err := s.operator(svc).UnservedGroups(s.t.Context(), stats)
+		harness.Must(s.t, err)
+		if health := svc.bus.Health(s.t.Context()); !health.OK || len(stats.Absent)+len(unserved) > 0 {
+			s.t.Errorf("%s: health %+v, absent subscriptions %v, groups without an instance %v", svc.name, health, stats.Absent, unserved)
+		}
+	}
 }

@@ -15,6 +15,7 @@ import (
 
 func (a *app) unsubscribeCommand() *cobra.Command {
 	c := &change{verb: "give up", noun: "message"}
+	var opts operator.RemoveOptions
 	cmd := &cobra.Command{
 		Use: "unsubscribe GROUP SUBSCRIPTION", Short: "Remove a subscription that no instance has, and give up its waiting messages",
 		Long: "Remove a subscription that no instance has, and give up its waiting messages.\n" +
@@ -22,9 +23,10 @@ func (a *app) unsubscribeCommand() *cobra.Command {
 		Args: cobra.ExactArgs(2), ValidArgsFunction: a.completeGroups, Example: "  gocap unsubscribe billing order.placed --dry-run",
 	}
 	cmd.Flags().BoolVar(&c.dryRun, "dry-run", false, fmt.Sprintf("count up to %d waiting messages, and change nothing", operator.MostCounted))
+	cmd.Flags().BoolVar(&opts.KeepQueue, "keep-queue", false, "leave the group's queue bound, because another service has taken over the group")
 	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "do not ask for confirmation")
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, args []string) error {
-		err := a.unsubscribe(ctx, db, c, operator.SubscriptionID{Group: args[0], Subscriber: args[1]})
+		err := a.unsubscribe(ctx, db, c, operator.SubscriptionID{Group: args[0], Subscriber: args[1]}, opts)
 		switch {
 		case errors.Is(err, operator.ErrNoSuchSubscription):
 			return exitf(ExitNotFound, "%v", err)
@@ -36,9 +38,9 @@ func (a *app) unsubscribeCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) unsubscribe(ctx context.Context, db database, c *change, id operator.SubscriptionID) error {
+func (a *app) unsubscribe(ctx context.Context, db database, c *change, id operator.SubscriptionID, opts operator.RemoveOptions) error {
 	if !c.dryRun && !c.yes {
-		counted, err := db.RemoveSubscription(ctx, id, operator.RemoveOptions{DryRun: true})
+		counted, err := db.RemoveSubscription(ctx, id, operator.RemoveOptions{DryRun: true, KeepQueue: opts.KeepQueue})
 		if err != nil {
 			return err
 		}
@@ -47,11 +49,14 @@ func (a *app) unsubscribe(ctx context.Context, db database, c *change, id operat
 		for _, line := range leftovers(counted.Removed) {
 			a.notef("%s", line)
 		}
+		if len(counted.Queues) > 0 {
+			a.notef("If another service has taken over the group, add --keep-queue, or that service can lose messages.")
+		}
 		if err := a.confirm(ctx, c, counted.Done); err != nil {
 			return err
 		}
 	}
-	opts := operator.RemoveOptions{DryRun: c.dryRun}
+	opts.DryRun = c.dryRun
 	if !c.dryRun {
 		opts.Progress = a.progress(time.Second, func(done int) string { return fmt.Sprintf("Gave up %d…", done) })
 	}

@@ -102,6 +102,23 @@ func TestStartWaitsUntilItsGroupIsUnbound(t *testing.T) {
 	})
 }
 
+func TestRemovalKeepsTheQueueOfAGroupThatHasMoved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, calls := withUnbinding(t, 0)
+		testrig.MustDo(t, beside(t, r, on("b")).Started(t).Stop(t.Context()))
+		beside(t, r, on("a", subscribe.Group("other"))).Started(t)
+		if got, err := remove(t, r, "b", operator.RemoveOptions{KeepQueue: true}); err != nil || len(got.Queues)+len(got.Unbound) > 0 {
+			t.Errorf("got %+v, %v", got, err)
+		}
+		testrig.Elapse(time.Minute)
+		calls.Want(t)
+		if stats, err := r.MustOperator(t).Stats(t.Context()); err != nil || len(stats.Absent) > 0 {
+			t.Errorf("absent are %+v, %v", stats.Absent, err)
+		}
+	})
+}
+
 func TestRemovalAllowsANewNameAndItsRollback(t *testing.T) {
 	t.Parallel()
 	for _, next := range []subscribe.Subscription{on("t", subscribe.Name("new")), on("t", subscribe.Group("own"))} {
