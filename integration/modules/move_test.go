@@ -58,14 +58,16 @@ func TestModulesMoveOutWithoutALossOrARepeat(t *testing.T) {
 			s.drainAndStop("billing")
 			s.billing = s.moveOut("billing", shop.Billing, "billing.charges")
 			s.start(s.shop, s.broker.connect(), shop.Orders, shop.Shipping)
-			s.unsubscribe("billing", "order.placed")
+			s.unsubscribe(operator.RemoveOptions{KeepQueue: true}, "billing", "order.placed")
 			s.sendDelayedOrder("delayed")
 			s.placeOrders()
 
 			s.drainAndStop("shipping")
 			s.shipping = s.moveOut("shipping", shop.Shipping, "shipping.parcels")
 			s.start(s.shop, s.broker.connect(), shop.Orders)
-			s.unsubscribe("shipping", "order.placed", "order.paid")
+			s.placeOrders()
+			s.awaitOrders() // so the new service reads the queue, which protects it from a forgotten --keep-queue
+			s.unsubscribe(operator.RemoveOptions{}, "shipping", "order.placed", "order.paid")
 			s.placeOrders()
 
 			s.awaitOrders()
@@ -177,12 +179,12 @@ func (s *system) moveOut(name string, module shop.Module, table string) *service
 
 // unsubscribe removes a group's subscriptions from the shop's tables, and waits until the shop has dealt with the
 // group's bindings. It must leave those of the new service alone.
-func (s *system) unsubscribe(group string, names ...string) {
+func (s *system) unsubscribe(opts operator.RemoveOptions, group string, names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		id := operator.SubscriptionID{Group: group, Subscriber: name}
-		removal, err := s.operator(s.shop).RemoveSubscription(s.t.Context(), id, operator.RemoveOptions{KeepQueue: true})
-		if err != nil || removal.Done != 0 || len(removal.Queues) != 0 {
+		removal, err := s.operator(s.shop).RemoveSubscription(s.t.Context(), id, opts)
+		if err != nil || removal.Done != 0 || opts.KeepQueue && len(removal.Queues) != 0 {
 			s.t.Fatalf("the removal must neither give up a message nor name a queue to delete: %+v, %v", removal, err)
 		}
 	}

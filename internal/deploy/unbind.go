@@ -103,10 +103,7 @@ func (d *Deployer) unbindInBroker(ctx context.Context, group string, topics []st
 	if err != nil || queue != nil && !queue.Unbinds { // the removal has said that it keeps filling
 		return err
 	}
-	err = errors.ErrUnsupported
-	if unbinder, ok := transport.As[transport.Unbinder](d.cfg.Transport); ok {
-		err = unbinder.Unbind(ctx, source, topics...)
-	}
+	err = d.unbindUnread(ctx, source, topics)
 	attrs := []slog.Attr{slog.String("group", group), slog.Any("topics", topics)}
 	if queue != nil {
 		attrs = append(attrs, slog.String("queue", queue.Name))
@@ -114,6 +111,8 @@ func (d *Deployer) unbindInBroker(ctx context.Context, group string, topics []st
 	switch {
 	case err == nil:
 		d.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "bindings of a removed group removed", attrs...)
+	case errors.Is(err, errQueueIsRead):
+		d.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the queue of a removed group stays bound, because another service reads it", attrs...)
 	case errors.Is(err, transport.ErrUnavailable) || ctx.Err() != nil:
 		return err
 	default:
@@ -121,4 +120,25 @@ func (d *Deployer) unbindInBroker(ctx context.Context, group string, topics []st
 			append(attrs, slog.Any("err", err))...)
 	}
 	return nil
+}
+
+var errQueueIsRead = errors.New("the queue has consumers")
+
+// unbindUnread spares a queue that has consumers. No instance on these tables has the group, so a service with other
+// tables has taken it over, and would miss the messages.
+func (d *Deployer) unbindUnread(ctx context.Context, source string, topics []string) error {
+	unbinder, ok := transport.As[transport.Unbinder](d.cfg.Transport)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	if counter, ok := transport.As[transport.ConsumerCounter](d.cfg.Transport); ok {
+		consumers, err := counter.Consumers(ctx, transport.Source{Group: source})
+		if err != nil {
+			return err
+		}
+		if consumers > 0 {
+			return errQueueIsRead
+		}
+	}
+	return unbinder.Unbind(ctx, source, topics...)
 }

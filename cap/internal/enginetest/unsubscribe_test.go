@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 )
 
 // unbindingQueue records the calls of Unbind, which take a time.
@@ -117,6 +119,38 @@ func TestRemovalKeepsTheQueueOfAGroupThatHasMoved(t *testing.T) {
 			t.Errorf("absent are %+v, %v", stats.Absent, err)
 		}
 	})
+}
+
+// takenOverQueue shows a consumer of the group "test" once another service has taken that over.
+type takenOverQueue struct {
+	unbindingQueue
+
+	takenOver *atomic.Bool
+}
+
+func (q takenOverQueue) Consumers(_ context.Context, src transport.Source) (int, error) {
+	if src.Group == "test.v1" && q.takenOver.Load() {
+		return 1, nil
+	}
+	return 0, nil
+}
+
+func TestRemovalUnbindsOnlyAQueueWithoutConsumers(t *testing.T) {
+	t.Parallel()
+	for takenOver, want := range map[bool][]string{false: {"unbind test.v1[b]"}, true: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			calls := testrig.NewJournal()
+			queue := takenOverQueue{unbindingQueue{remoteQueue{testrig.NewQueue()}, calls, 0}, new(atomic.Bool)}
+			r := testrig.New(t, cap.Options{Transport: queue})
+			testrig.MustDo(t, beside(t, r, on("b")).Started(t).Stop(t.Context()))
+			queue.takenOver.Store(takenOver)
+			beside(t, r, on("a", subscribe.Group("other"))).Started(t)
+			_, err := remove(t, r, "b", operator.RemoveOptions{})
+			testrig.MustDo(t, err)
+			testrig.Elapse(time.Minute)
+			calls.Want(t, want...)
+		})
+	}
 }
 
 func TestRemovalAllowsANewNameAndItsRollback(t *testing.T) {
