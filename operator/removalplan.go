@@ -11,6 +11,13 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
+// The subscription "order.paid" is named after its first topic, and a release has changed that topic to order.placed. An
+// operator removes "order.paid" to end the lost topic. Giving up all rows of that subscriber would also give up those of
+// order.placed, whose handler still runs.
+//
+// A name can stand for a subscription, a handler in a shared order, or a lost topic. So the removal is first applied to
+// copies of the definitions. The former handlers that it ends there decide whether it is refused, and which rows it gives up.
+
 // removalPlan is what the name in a call of RemoveSubscription stands for.
 type removalPlan struct {
 	id SubscriptionID

@@ -8,6 +8,12 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// An operator has paused "charge". The rows of its sibling "refund" wait for the earlier rows of their keys in "charge".
+// The statistics of "refund" would show a growing backlog without a cause, because it is not paused and nothing fails.
+//
+// So SubscriptionStats.WaitsFor names the halted siblings behind which a sample of its heads waits. A subscription is
+// halted while it is paused or its breaker is open. A line has the heads of one key in all subscriptions; see keyLine.
+
 // haltSample is how many heads of a subscription's keys are examined for SubscriptionStats.WaitsFor.
 const haltSample = 20
 

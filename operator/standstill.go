@@ -7,6 +7,13 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// Row 10 of a key has failed, and row 11 is due. An operator retries row 10. An instance may already have row 11 in flight,
+// and would run it first, so the retry is refused. During a pause that refusal would be needless, and would prevent the
+// repair for which the operator has paused. The same holds for an edit of a row whose retry is due; see recall.go.
+//
+// The row does not show whether it is in flight. So the operator concludes that from the leases and the reports: either no
+// instance runs, or each one with the subscription has reported that it is paused and has finished its attempts.
+
 // standstill says which due rows no instance is working on, or has in memory. Such a row starts only after another poll.
 type standstill struct {
 	box       Box

@@ -14,6 +14,17 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// A release moves the handler "deposit" into the shared order "accounts". The inbox then has these rows of account 7:
+//
+//	seq 10, subscriber "deposit"   a deposit, which waits for its retry
+//	seq 11, subscriber "accounts"  a withdrawal
+//
+// No new instance polls "deposit", so row 10 would stay there, and the withdrawal would overtake it.
+//
+// Row 10 is a stray: the definition assigns its handler to another subscription. The definition lists that handler as
+// arriving in "accounts", where no row with a key starts meanwhile. A scan moves the strays, which keep their seq. The arrival
+// ends when a scan finds none left, and has begun so late that no insert can still follow the former definition.
+
 const (
 	// settleTime is how long after a change of the definition an insert can still follow the former one.
 	settleTime = groupdef.MaxAge + engine.StatementTimeout
