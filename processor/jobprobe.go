@@ -19,6 +19,10 @@ const (
 	lastProbeInterval  = time.Second
 )
 
+// slowProbe is the duration from which a pause also follows a probe that has found an announced job. Beside an old
+// snapshot, each probe passes the dead rows of all earlier jobs, and announcements could keep a worker at that all the time.
+const slowProbe = 10 * time.Millisecond
+
 // jobProbe schedules those reads. The zero value makes none. Any goroutine may set announced; the rest belongs to the poller's.
 type jobProbe struct {
 	schedule  scanSchedule // its interval is 0 while only an announcement causes a probe
@@ -83,7 +87,7 @@ func (n *NeedRetry) probeJobs(ctx context.Context, lease *engine.Lease, capacity
 	}
 	took := time.Since(begun)
 	n.taking += took
-	if announced && rows > 0 { // the announcer paces these
+	if announced && rows > 0 && took < slowProbe { // the announcer paces these
 		took = 0
 	}
 	p.schedule.scanned(begun, took)

@@ -163,6 +163,23 @@ func TestSlowProbesUseATenthOfTheTime(t *testing.T) {
 	})
 }
 
+func TestSlowProbesAfterAnnouncementsUseATenthOfTheTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const probeTime = 20 * time.Millisecond
+		p := newProbedTables(t, true)
+		p.probeTime.Store(int64(probeTime))
+		p.startWorker(t, cap.Options{})
+		for _, gap := range []time.Duration{100 * time.Millisecond, 50 * time.Millisecond} {
+			var median time.Duration
+			share := p.probesPerSecond(func() { median = p.medianDelay(t, gap) }) * probeTime.Seconds()
+			if share > 0.12 || median > probeTime { // the first two probes have no pause between them
+				t.Errorf("with a job every %s, the probes have used %.1f %% of the time, and the median delay is %s", gap, 100*share, median)
+			}
+		}
+	})
+}
+
 func TestJobRunsOnceIfTheReplyToItsProbeIsLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
