@@ -36,7 +36,13 @@ func (s *Store) retrySlowPath(ctx context.Context, err error, f func(ctx context
 
 // inOne runs f atomically, and retries transient errors. If f is a single statement, it uses autocommit where possible. That
 // saves two round trips, and a frozen process holds no row locks.
+//
+// It avoids a serializable autocommit. What such a statement reads conflicts with each open transaction that publishes, so
+// a worker's probes and outcomes would abort many of the application's. The store's own transactions are READ COMMITTED.
 func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Context, tx dialect.Conn) error) error {
+	if d, ok := s.d.(dialect.IsolationReader); ok && d.AutocommitIsSerializable() {
+		return s.inTx(ctx, f)
+	}
 	if !single || !s.caps.Autocommit || !s.caps.Returning {
 		return s.inTx(ctx, f)
 	}
