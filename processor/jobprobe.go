@@ -57,13 +57,15 @@ func (d *Dispatcher) Announced() {
 	d.Kick()
 }
 
-// mayProbe implements NeedRetryConfig.MayProbe. On a full pool, a probe would take a connection from a request.
-func (d *Dispatcher) mayProbe() bool {
-	hasHandlers := d.cfg.Local != nil && len(d.cfg.Local.Groups()) > 0
-	return hasHandlers && (d.cfg.PoolIsFull == nil || !d.cfg.PoolIsFull())
-}
+// runsJobs implements NeedRetryConfig.RunsJobs.
+func (d *Dispatcher) runsJobs() bool { return d.cfg.Local != nil && len(d.cfg.Local.Groups()) > 0 }
 
-func (n *NeedRetry) mayProbe() bool { return n.cfg.MayProbe != nil && n.cfg.MayProbe() }
+func (n *NeedRetry) runsJobs() bool { return n.cfg.RunsJobs != nil && n.cfg.RunsJobs() }
+
+// mayProbe reports whether a probe may be made now. On a full pool, it would take a connection from a request.
+func (n *NeedRetry) mayProbe() bool {
+	return n.runsJobs() && (n.cfg.PoolIsFull == nil || !n.cfg.PoolIsFull())
+}
 
 // probeJobs takes the unowned rows of the outbox if a probe is due, and deducts them from the capacity.
 func (n *NeedRetry) probeJobs(ctx context.Context, lease *engine.Lease, capacity []storage.Lane) error {
