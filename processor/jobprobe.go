@@ -19,6 +19,10 @@ const (
 	lastProbeInterval  = time.Second
 )
 
+// slowProbe is the duration from which a pause also follows a probe that has found an announced job. Beside an old
+// snapshot, each probe passes the dead rows of all earlier jobs, and announcements could keep a worker at that all the time.
+const slowProbe = 10 * time.Millisecond
+
 // jobProbe schedules those reads. The zero value makes none. Any goroutine may set announced; the rest belongs to the poller's.
 type jobProbe struct {
 	schedule  scanSchedule // its interval is 0 while only an announcement causes a probe
@@ -53,13 +57,15 @@ func (d *Dispatcher) Announced() {
 	d.Kick()
 }
 
-// mayProbe implements NeedRetryConfig.MayProbe. On a full pool, a probe would take a connection from a request.
-func (d *Dispatcher) mayProbe() bool {
-	hasHandlers := d.cfg.Local != nil && len(d.cfg.Local.Groups()) > 0
-	return hasHandlers && (d.cfg.PoolIsFull == nil || !d.cfg.PoolIsFull())
-}
+// runsJobs implements NeedRetryConfig.RunsJobs.
+func (d *Dispatcher) runsJobs() bool { return d.cfg.Local != nil && len(d.cfg.Local.Groups()) > 0 }
 
-func (n *NeedRetry) mayProbe() bool { return n.cfg.MayProbe != nil && n.cfg.MayProbe() }
+func (n *NeedRetry) runsJobs() bool { return n.cfg.RunsJobs != nil && n.cfg.RunsJobs() }
+
+// mayProbe reports whether a probe may be made now. On a full pool, it would take a connection from a request.
+func (n *NeedRetry) mayProbe() bool {
+	return n.runsJobs() && (n.cfg.PoolIsFull == nil || !n.cfg.PoolIsFull())
+}
 
 // probeJobs takes the unowned rows of the outbox if a probe is due, and deducts them from the capacity.
 func (n *NeedRetry) probeJobs(ctx context.Context, lease *engine.Lease, capacity []storage.Lane) error {
@@ -83,7 +89,7 @@ func (n *NeedRetry) probeJobs(ctx context.Context, lease *engine.Lease, capacity
 	}
 	took := time.Since(begun)
 	n.taking += took
-	if announced && rows > 0 { // the announcer paces these
+	if announced && rows > 0 && took < slowProbe { // the announcer paces these
 		took = 0
 	}
 	p.schedule.scanned(begun, took)
