@@ -19,10 +19,10 @@ import (
 
 // Why later rows would not wait for a retried one.
 const (
-	inOtherVersion = "instances of another version get the later messages with its key, which would not wait for it"
-	inSharedOrder  = "its handler has joined a shared order, whose later messages with its key might not wait for it"
-	inOtherSubscription    = "its handler is now in another subscription, whose later messages with its key might not wait for it"
-	inChangedOrder = "the order of its subscription has changed, so later messages with its key might not wait for it"
+	inOtherVersion      = "instances of another version get the later messages with its key, which would not wait for it"
+	inSharedOrder       = "its handler has joined a shared order, whose later messages with its key might not wait for it"
+	inOtherSubscription = "its handler is now in another subscription, whose later messages with its key might not wait for it"
+	inChangedOrder      = "the order of its subscription has changed, so later messages with its key might not wait for it"
 )
 
 // assignKeys sets the fields key and unguarded.
