@@ -34,6 +34,22 @@ func TestHomePassesOnTheJobsThatItsProcessLacks(t *testing.T) {
 	})
 }
 
+func TestWorkerProbesAShardForTheJobsOfAnAPI(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		worker := newService(t)
+		worker.start(subscribe.To("order", worker.handle))
+		api, err := cap.New(cap.Options{Storage: worker.cfg.Shards["b"], Registry: &subscribe.Registry{}, TenantHeader: "tenant"})
+		must(t, err)
+		wait := time.Second // only a poll finds the first job
+		for n := range 10 {
+			must(t, api.Publish(cap.ContextWithTenant(t.Context(), "b"), cap.NoTx, "order", fmt.Sprint(n)))
+			worker.want(wait, fmt.Sprint("b:", n))
+			wait = 130 * time.Millisecond
+		}
+	})
+}
+
 func TestShardPassesOnAReplyToTheAPI(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
