@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/util/notify"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -22,6 +23,9 @@ const (
 // slowProbe is the duration from which a pause also follows a probe that has found an announced job. Beside an old
 // snapshot, each probe passes the dead rows of all earlier jobs, and announcements could keep a worker at that all the time.
 const slowProbe = 10 * time.Millisecond
+
+// scanAfterProbe lets an announced job reach its handler before the statements of a scan compete with it.
+const scanAfterProbe = 5 * time.Millisecond
 
 // jobProbe schedules those reads. The zero value makes none. Any goroutine may set announced; the rest belongs to the poller's.
 type jobProbe struct {
@@ -51,10 +55,19 @@ func (p *jobProbe) slowDown(limit time.Duration) {
 	}
 }
 
-// Announced is called when another process has announced rows. It is Kick, but takes the unowned rows first.
+// Announced is called when another process has announced rows. It requests a probe, and then a scan for the rows that have
+// a key or were transferred. The scan follows an empty probe at once, and otherwise after scanAfterProbe. It does not block.
 func (d *Dispatcher) Announced() {
+	d.scanOwed.Store(true)
+	time.AfterFunc(scanAfterProbe, d.scanIfOwed)
 	d.retry.jobs.announced.Store(true)
-	d.Kick()
+	notify.Signal(d.retry.wake)
+}
+
+func (d *Dispatcher) scanIfOwed() {
+	if d.scanOwed.Swap(false) {
+		d.Kick()
+	}
 }
 
 // runsJobs implements NeedRetryConfig.RunsJobs.
@@ -86,6 +99,9 @@ func (n *NeedRetry) probeJobs(ctx context.Context, lease *engine.Lease, capacity
 	if !hasBacklog && n.mayProbe() {
 		queue := storage.Lane{Limit: min(capacity[0].Limit, n.cfg.BatchSize)}
 		rows, err = n.takeOver(ctx, lease, capacity, storage.Query{Lanes: []storage.Lane{queue}, Unowned: true})
+	}
+	if announced && rows == 0 {
+		n.cfg.AnnouncedOther()
 	}
 	took := time.Since(begun)
 	n.taking += took

@@ -146,6 +146,29 @@ func TestAnnouncedJobCausesOneProbe(t *testing.T) {
 	})
 }
 
+func TestAnnouncedJobWithAKeyNeedsNoPoll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newProbedTables(t, true)
+		p.startWorker(t, cap.Options{})
+		for plainJobs, limit := range []time.Duration{time.Millisecond, 10 * time.Millisecond} {
+			testrig.Elapse(10300 * time.Millisecond)
+			published := time.Now()
+			testrig.MustDo(t, p.api.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) (err error) {
+				for range plainJobs {
+					err = p.api.Publish(ctx, tx, "job", 0)
+				}
+				return errors.Join(err, p.api.Publish(ctx, tx, "job", 0, cap.WithKey("k")))
+			}))
+			for range plainJobs + 1 {
+				if delay := (<-p.started).Sub(published); delay > limit {
+					t.Errorf("beside %d jobs without a key, a job has started after %s", plainJobs, delay)
+				}
+			}
+		}
+	})
+}
+
 // An old snapshot makes every read of the unowned rows slow, whether or not it finds one.
 func TestSlowProbesUseATenthOfTheTime(t *testing.T) {
 	t.Parallel()
