@@ -26,7 +26,7 @@ type publishFunc = func(ctx context.Context, tx *sql.Tx, body []byte) error
 
 // jobStarts is the time from a commit in one process until an idle one starts to handle the message.
 func jobStarts(o options) []scenario {
-	const n, sparse = 100, 20
+	const n, sparse = 60, 20
 	sparseGap := sparsePace
 	if o.smoke {
 		sparseGap = idlePace

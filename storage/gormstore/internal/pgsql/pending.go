@@ -20,6 +20,10 @@ func (d *postgres) Pending(ctx context.Context, db dialect.Querier, at dialect.S
 	if len(g.Own) > 0 {
 		from := ` FROM ` + a.opaqueQueues(pgQueues(g.Own)) + ` CROSS JOIN LATERAL (SELECT due_at FROM ` + table + ` WHERE ` +
 			a.inQueue(at.Box, at.Version) + ` AND due_at IS NOT NULL AND owner = ` + a.add(at.Owner, "bigint") + ` ORDER BY due_at LIMIT 1) r`
+		if at.Box == storage.Inbox && len(g.Own) > 1 { // an idle member owns no row, and one lookup then saves one for each subscription
+			from += ` WHERE (SELECT true FROM ` + table + ` WHERE version = ` + a.add(at.Version, "text") + dialect.DueIndexFilter +
+				` AND due_at IS NOT NULL AND owner = ` + a.add(at.Owner, "bigint") + ` ORDER BY group_name, subscriber, due_at LIMIT 1)`
+		}
 		see(dialect.PendingOwn, pgMicros("min(r.due_at) - "+pgNow), from+` HAVING min(r.due_at) IS NOT NULL`)
 	}
 	if len(g.Orphans) > 0 {
