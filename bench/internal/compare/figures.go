@@ -18,7 +18,7 @@ func RunFigures(ctx context.Context, args []string) error {
 	return Run(ctx, append([]string{"-stages=figures", "-out=results.json", "-runs=5", "-budget=24h"}, args...))
 }
 
-// readmeFigures shortens other stages, so that all of them fit into about 25 minutes on two cores.
+// readmeFigures shortens other stages, so that all of them fit into about 35 minutes on two cores.
 func readmeFigures(o options) []scenario {
 	crowd := []load{{clients: 200, duration: 20 * time.Second}}
 	latency := latencyDirect(o)[0].only("raw with an inbox", "gocap", "river tuned", "river")
