@@ -62,7 +62,7 @@ func keep(program, as string) error {
 		return err
 	}
 	partial := filepath.Join(folder, rand.Text())
-	if err := os.WriteFile(partial, binary, 0o600); err != nil {
+	if err := os.WriteFile(partial, binary, 0o600); err != nil { //nolint:gosec // the path is the test's own
 		return err
 	}
 	return os.Rename(partial, as)

@@ -33,7 +33,7 @@ type probedTables struct {
 func newProbedTables(t *testing.T, announces bool) *probedTables {
 	t.Helper()
 	tables := testrig.New(t, cap.Options{})
-	p := &probedTables{store: tables.Store, started: make(chan time.Time, 100), random: rand.New(rand.NewPCG(1, 2))}
+	p := &probedTables{store: tables.Store, started: make(chan time.Time, 100), random: rand.New(rand.NewPCG(1, 2))} //nolint:gosec // seeded test data
 	if announces {
 		p.store = faultstore.Announcing(tables.Store)
 	}

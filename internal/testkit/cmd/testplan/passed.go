@@ -33,7 +33,7 @@ func openPassRecord(ctx context.Context, root string, r request) passRecord {
 // cleanCommit returns the commit of a checkout. It returns "" if a file differs from it or is new, and outside a checkout.
 func cleanCommit(ctx context.Context, root string) string {
 	git := func(args ...string) (string, error) {
-		cmd := exec.CommandContext(ctx, "git", args...)
+		cmd := exec.CommandContext(ctx, "git", args...) //nolint:gosec // the fixed arguments below
 		cmd.Dir = root
 		out, err := cmd.Output()
 		return strings.TrimSpace(string(out)), err

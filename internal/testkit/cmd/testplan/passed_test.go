@@ -46,7 +46,7 @@ func (c scratchCheckout) record(args string) passRecord {
 	return openPassRecord(c.t.Context(), c.root, r)
 }
 
-func TestPassedPartCountsOnlyForItsCleanCommit(t *testing.T) { //nolint:paralleltest // it changes the environment
+func TestPassedPartCountsOnlyForItsCleanCommit(t *testing.T) {
 	t.Setenv("GOCAP_TAGS", "")
 	c := scratchCheckout{t, t.TempDir()}
 	c.must(os.Unsetenv("GOCAP_TAGS"))
