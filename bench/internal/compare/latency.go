@@ -108,7 +108,7 @@ func latentEvery(interval time.Duration, p path) setup {
 			for i := range n {
 				<-tick.C
 				if interval > pace { // a fixed interval could stay in step with a worker's polls
-					time.Sleep(rand.N(interval / 5))
+					time.Sleep(rand.N(interval / 5)) //nolint:gosec // jitter
 				}
 				body := numbered(s.o.payload, i)
 				tx, err := db.BeginTx(ctx, nil)
