@@ -83,7 +83,7 @@ func TestWithdrawingBlockedKeysRunsNoneOfTheirMessages(t *testing.T) {
 				}
 				ids := published.Entries()
 				s.waitForUnfinished(len(ids))
-				s.run(0, "keys").has("of " + strconv.Itoa(orders) + " blocked keys")
+				s.waitFor("keys", "of "+strconv.Itoa(orders)+" blocked keys") // an open breaker shows only with the next report
 				switch all := strconv.Itoa(len(ids)); how {
 				case "give-up by id":
 					s.run(0, "give-up --yes --box received", ids...).has("Gave up " + all)

@@ -25,6 +25,13 @@ type priceList struct {
 	mu          sync.Mutex
 	numbers     map[[2]int]int
 	overwritten int
+	calls       int
+}
+
+func (p *priceList) changes() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.calls
 }
 
 func (p *priceList) set(subscription int, c priceChange) error {
@@ -35,6 +42,7 @@ func (p *priceList) set(subscription int, c priceChange) error {
 		p.overwritten++
 	}
 	p.numbers[key] = c.Number
+	p.calls++
 	return nil
 }
 
@@ -132,7 +140,7 @@ func retryBesideTraffic(t *testing.T, store harness.Store, products, subscriptio
 			after--
 		}
 	}
-	testwait.Eventually(t, "each product has its last price", func() bool {
+	testwait.WhileProgressing(t, "each product has its last price", prices.changes, func() bool {
 		prices.mu.Lock()
 		defer prices.mu.Unlock()
 		for key, number := range prices.numbers {

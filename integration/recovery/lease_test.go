@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -148,6 +149,20 @@ func leftBehind(t *testing.T, store *gormstore.Store, from, to int) []string {
 	return harness.PublishRange(t, harness.NewBus(t, store, memqueue.New(memqueue.Config{})), "t", from, to)
 }
 
+// ofAFormerOwner commits messages whose owner has no lease. Unlike unowned ones, their takeover needs the lock.
+func ofAFormerOwner(t *testing.T, store *gormstore.Store, from, to int) (texts []string) {
+	t.Helper()
+	bus := harness.NewBus(t, store, memqueue.New(memqueue.Config{}))
+	harness.Must(t, store.DB().Transaction(func(tx *gorm.DB) error {
+		for n := from; n < to; n++ {
+			texts = append(texts, strconv.Itoa(n))
+			harness.Must(t, bus.Publish(t.Context(), tx, "t", strconv.Itoa(n)))
+		}
+		return tx.Exec("UPDATE cap_published SET owner = 12345 WHERE owner IS NULL AND due_at IS NOT NULL").Error
+	}))
+	return texts
+}
+
 // TestBrokenLockTableStopsOnlyLockedWork: without its table no instance holds a lock. What needs
 // none goes on, what needs one waits, and the log stays readable.
 func TestBrokenLockTableStopsOnlyLockedWork(t *testing.T) {
@@ -162,13 +177,13 @@ func TestBrokenLockTableStopsOnlyLockedWork(t *testing.T) {
 		j.Wait(t, len(want))
 		before, since := strings.Count(log.String(), "\n"), time.Now()
 		harness.Must(t, store.DB().Exec("ALTER TABLE cap_lock RENAME TO away_lock").Error)
-		want = append(want, leftBehind(t, store, 10, 20)...)
+		want = append(want, ofAFormerOwner(t, store, 10, 20)...)
 		end := time.After(2 * time.Second) // a hundred polls
 		own := harness.PublishRange(t, bus, "t", 100, 150)
 		j.Wait(t, 10+len(own))
 		<-end
 		if n := j.Len(); n != 10+len(own) {
-			t.Errorf("%d rows without an owner were taken without a lock", n-10-len(own))
+			t.Errorf("%d rows of a former owner were taken without a lock", n-10-len(own))
 		}
 		testwait.Eventually(t, "it is logged", func() bool { return strings.Count(log.String(), "\n") > before })
 		wantPacedLog(t, &log, before, since, 10)
