@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testkit/testenv"
 	"github.com/capbus/gocap/internal/testkit/testwait"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 )
 
@@ -58,7 +59,14 @@ func TestKafkaTopicsOutlastABroker(t *testing.T) {
 	c.wantReplication("two", "2 1 false")
 	send(t, open(kafka.Config{TopicConfigs: map[string]string{minInSync: "3"}}), "strict", "")
 	c.wantReplication("strict", "3 3 false")
-	declare(t, open(kafka.Config{Topic: "all"}), "shared", "order.*")
+	shared := open(kafka.Config{Topic: "all"})
+	testwait.Eventually(t, "the group is declared", func() bool {
+		err := shared.Declare(t.Context(), transport.Source{Group: "shared.v1", Topics: []string{"order.*"}})
+		if !errors.Is(err, transport.ErrUnavailable) { // a node may not know the new topic yet, and a bus then declares again
+			harness.Must(t, err)
+		}
+		return err == nil
+	})
 	c.wantReplication("gocap--.all--patterns", "3 2 false")
 
 	tr := open(kafka.Config{Partitions: 1})
